@@ -13,6 +13,8 @@ use super::ownership::{self, Group};
 
 const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
+/// The mode of a file that is only there to be mounted on: the sticky bit, which no content has.
+pub const MOUNT_POINT: u32 = 0o1000;
 
 /// The content and mode of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,7 +128,9 @@ fn collect(root: &Path, folder: &Path, into: &mut BTreeSet<String>) -> io::Resul
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             collect(root, &entry.path(), into)?;
-        } else if let Ok(path) = entry.path().strip_prefix(root) {
+        } else if entry.metadata()?.mode() & MOUNT_POINT == 0
+            && let Ok(path) = entry.path().strip_prefix(root)
+        {
             into.insert(path.to_string_lossy().into_owned());
         }
     }
@@ -143,9 +147,11 @@ fn link_names(folder: &Path, files: &Files) -> io::Result<()> {
         }
     }
     for entry in fs::read_dir(folder)? {
-        let name = entry?.file_name();
+        let entry = entry?;
+        let name = entry.file_name();
         let name = name.to_string_lossy();
-        if !name.starts_with("..") && !wanted.contains(name.as_ref()) {
+        // Whatever is not a link is the mount point of another volume.
+        if entry.file_type()?.is_symlink() && !name.starts_with("..") && !wanted.contains(name.as_ref()) {
             fs::remove_file(folder.join(name.as_ref()))?;
         }
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use cri::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount, VolumeMountStatus};
 
-use super::{Made, VolumeError, subpath};
+use super::{Made, VolumeError, from_api, io_error, subpath};
 use crate::pod::PodExt as _;
 use crate::runtime::env::expand;
 
@@ -44,7 +44,25 @@ pub struct Ingredients<'a> {
 
 pub fn mounts(from: &Ingredients<'_>) -> Result<Vec<v1::Mount>, VolumeError> {
     let all = from.container.volume_mounts.iter().flatten().enumerate();
-    all.map(|(at, mount)| one(from, at, mount)).collect()
+    let mounts = all.map(|(at, mount)| one(from, at, mount)).collect::<Result<Vec<_>, _>>()?;
+    mounts.iter().try_for_each(|inner| make_mount_point(from, &mounts, inner))?;
+    Ok(mounts)
+}
+
+/// Volumes with files from the API are read-only, so the runtime cannot create the mount point of a volume inside them.
+fn make_mount_point(from: &Ingredients<'_>, mounts: &[v1::Mount], inner: &v1::Mount) -> Result<(), VolumeError> {
+    let around = mounts.iter().zip(from.container.volume_mounts.iter().flatten()).filter_map(|(outer, spec)| {
+        let below = Path::new(&inner.container_path).strip_prefix(&outer.container_path).ok()?;
+        below.file_name().map(|_| (outer, &spec.name, below))
+    });
+    let Some((outer, name, below)) = around.min_by_key(|(.., below)| below.components().count()) else { return Ok(()) };
+    let volume = from.pod.pod_spec().volumes.iter().flatten().find(|volume| volume.name == *name);
+    if !volume.is_some_and(|volume| from_api::TYPES.iter().any(|of| (of.is)(volume))) {
+        return Ok(());
+    }
+    let is_file = std::fs::metadata(&inner.host_path).is_ok_and(|source| !source.is_dir());
+    subpath::make_mount_point(Path::new(&outer.host_path), below, is_file)
+        .map_err(io_error(format!("making the mount point {}", inner.container_path)))
 }
 
 fn one(from: &Ingredients<'_>, at: usize, mount: &VolumeMount) -> Result<v1::Mount, VolumeError> {
@@ -209,5 +227,29 @@ mod tests {
         assert_eq!(device, ("/dev/x", "/on/node", "r"));
         assert!(matches!(of(1), Err(VolumeError::NotMade(name)) if name == "late"));
         assert!(matches!(of(2), Err(VolumeError::Undefined(name)) if name == "none"));
+    }
+
+    #[test]
+    fn a_read_only_volume_gets_and_keeps_the_mount_points_inside_it() {
+        use crate::volumes::atomic_writer::{File, write};
+        let pod = json!({"spec": {"volumes": [{"name": "outer", "secret": {}}], "containers": [{"name": "a", "volumeMounts": [
+        {"name": "folder", "mountPath": "/app/var/cache"}, {"name": "outer", "mountPath": "/app/"},
+        {"name": "file", "mountPath": "/app/extra"}, {"name": "file", "mountPath": "/app/keys/extra"},
+        {"name": "folder", "mountPath": "/app/var/cache/deeper"}]}]}});
+        let root = tempfile::tempdir().expect("a folder");
+        let at = |path: &str| root.path().join(path);
+        let fill = |content: &str| {
+            let files = [("keys/a".to_owned(), File { content: content.into(), mode: 0o644, user: None })];
+            write(&at("outer"), &files.into(), None).expect("written");
+        };
+        fill("1");
+        std::fs::write(at("file"), "").expect("written");
+        let made =
+            ["outer", "folder", "file"].map(|name| (name.to_owned(), Made { path: at(name), ..Made::default() }));
+        mounts_of(&serde_json::from_value(pod).expect("a pod"), 0, &made.into(), &VolumeImages::new()).expect("mounts");
+        fill("1");
+        assert!(at("outer/keys/extra").is_file() && !at("outer/var/cache/deeper").exists());
+        fill("2");
+        assert!(at("outer/var/cache").is_dir() && at("outer/extra").is_file());
     }
 }

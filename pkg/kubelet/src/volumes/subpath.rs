@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags};
 
+use super::atomic_writer::MOUNT_POINT;
 use super::mount_table::is_mounted;
 use super::{VolumeError, io_error};
 
@@ -41,6 +42,8 @@ fn open_or_make(root: &OwnedFd, path: &str) -> io::Result<OwnedFd> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         outcome => return outcome,
     }
+    // New folders get the volume's mode, so that whoever may write to the volume may write to them.
+    let mode = Mode::from_raw_mode(rustix::fs::fstat(root)?.st_mode);
     // Opens each component relative to its parent, so that nothing is created outside of the volume.
     let mut at = open(root, Path::new("."), OFlags::PATH | OFlags::DIRECTORY, INSIDE)?;
     for part in Path::new(path).components() {
@@ -48,16 +51,37 @@ fn open_or_make(root: &OwnedFd, path: &str) -> io::Result<OwnedFd> {
         let name = Path::new(name);
         at = match open(&at, name, OFlags::PATH, INSIDE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                match rustix::fs::mkdirat(&at, name, Mode::from_raw_mode(0o750)) {
-                    Ok(()) | Err(rustix::io::Errno::EXIST) => {}
-                    Err(error) => return Err(error.into()),
-                }
+                make_folder(&at, name, mode)?;
                 open(&at, name, OFlags::PATH, INSIDE)?
             }
             outcome => outcome?,
         };
     }
     Ok(at)
+}
+
+fn make_folder(parent: &OwnedFd, name: &Path, mode: Mode) -> io::Result<()> {
+    match rustix::fs::mkdirat(parent, name, mode) {
+        Err(rustix::io::Errno::EXIST) => return Ok(()),
+        outcome => outcome?,
+    }
+    // The umask has taken bits away.
+    let made = open(parent, name, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW, INSIDE)?;
+    Ok(rustix::fs::fchmod(made, mode)?)
+}
+
+/// Creates a folder or an empty file at `path` in a volume, for another volume to be mounted on.
+pub fn make_mount_point(volume: &Path, path: &Path, is_file: bool) -> io::Result<()> {
+    let root = open(CWD, volume, OFlags::PATH | OFlags::DIRECTORY, ResolveFlags::empty())?;
+    let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| is_file) else {
+        return open_or_make(&root, &path.to_string_lossy()).map(drop);
+    };
+    let parent = open_or_make(&root, &parent.to_string_lossy())?;
+    let flags = OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    match rustix::fs::openat(parent, name, flags, Mode::from_raw_mode(MOUNT_POINT)) {
+        Ok(_) | Err(rustix::io::Errno::EXIST) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn make_target(part: &OwnedFd, target: &Path) -> io::Result<()> {
@@ -91,5 +115,16 @@ mod tests {
         assert!(open_or_make(&root, "in").is_ok());
         assert!(open_or_make(&root, "made/below").is_ok() && folder.join("made/below").is_dir());
         std::fs::remove_dir_all(folder).expect("removed");
+    }
+
+    #[test]
+    fn new_folders_get_the_mode_of_their_volume() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let root = open(CWD, folder.path(), OFlags::RDONLY, ResolveFlags::empty()).expect("the root");
+        rustix::fs::fchmod(&root, Mode::from_raw_mode(0o2777)).expect("changed");
+        for path in ["a/b", "a"] {
+            let made = open_or_make(&root, path).expect("made");
+            assert_eq!(rustix::fs::fstat(made).expect("it is there").st_mode & 0o7777, 0o2777, "{path}");
+        }
     }
 }

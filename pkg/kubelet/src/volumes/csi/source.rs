@@ -125,7 +125,10 @@ impl Source {
             _ if self.read_only || self.is_device => false,
             "None" => false,
             "File" => true,
-            _ => !self.fs_type.is_empty() && self.modes.iter().any(|mode| mode == "ReadWriteOnce"),
+            _ if self.fs_type.is_empty() => false,
+            _ => {
+                self.is_ephemeral || self.modes.iter().any(|mode| mode == "ReadWriteOnce" || mode == "ReadWriteOncePod")
+            }
         }
     }
 
@@ -205,6 +208,8 @@ mod tests {
         assert!(
             of("ReadWriteOnceWithFSType", "ext4", "ReadWriteOnce", false) && of("File", "", "ReadWriteMany", false)
         );
+        assert!(of("ReadWriteOnceWithFSType", "ext4", "ReadWriteOncePod", false));
+        assert!(Source { fs_type: "ext4".into(), is_ephemeral: true, ..Source::default() }.is_for_group(None));
         assert!(!of("ReadWriteOnceWithFSType", "", "ReadWriteOnce", false));
         assert!(!of("ReadWriteOnceWithFSType", "ext4", "ReadWriteMany", false));
         assert!(!of("None", "ext4", "ReadWriteOnce", false) && !of("File", "ext4", "ReadWriteOnce", true));
