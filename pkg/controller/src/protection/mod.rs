@@ -72,7 +72,8 @@ pub async fn claims(context: Context) -> Result<(), Error> {
     tasks.feed(&pods, {
         let (queue, claims) = (queue.clone(), claims.store());
         move |change: &Change<SlimPod>| {
-            if change.new.as_ref().is_none_or(|pod| pod.is_finished()) {
+            let is_replaced = |pod: &SlimPod| change.old.as_ref().is_some_and(|old| old.uid != pod.uid);
+            if change.new.as_ref().is_none_or(|pod| pod.is_deleting() || is_replaced(pod)) {
                 let waiting = claims.list_namespace(&change.key.namespace);
                 for claim in waiting.iter().filter(|claim| claim.is_deleting) {
                     queue.add(ObjectKey::of(&**claim));
@@ -105,19 +106,19 @@ async fn sync_claim(context: &Context, claims: &Store<Claim>, key: ObjectKey) ->
     turn_live(&api, &claim.name, &claim.resource_version, CLAIM_FINALIZER).await
 }
 
-/// Whether the pod has a volume of the claim and has not ended. A pod without a node gets none while the claim is being
-/// deleted.
+/// Whether the pod has a volume of the claim. Its phase does not matter, because the node unmounts volumes after the pod
+/// has ended. A pod without a node gets none while the claim is being deleted.
 fn uses(pod: &Pod, claim: &str) -> bool {
     let is_placed = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).is_some_and(|node| !node.is_empty());
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    let is_off_its_node = pod.metadata.deletion_grace_period_seconds == Some(0);
     let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
     let pod_name = pod.name();
     is_placed
-        && !matches!(phase, Some("Succeeded" | "Failed"))
         && volumes.iter().any(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
             (Some(source), _) => source.claim_name == claim,
-            // The claim of an ephemeral volume is named after the pod and the volume.
-            (None, Some(_)) => claim == format!("{pod_name}-{}", volume.name),
+            // The claim of an ephemeral volume is named after the pod and the volume. The pod owns it, so a deletion
+            // in the foreground waits for the claim.
+            (None, Some(_)) => !is_off_its_node && claim == format!("{pod_name}-{}", volume.name),
             (None, None) => false,
         })
 }
@@ -183,6 +184,10 @@ mod tests {
         let used = |phase: &str, claim: &str| uses(&pod(phase, "n"), claim);
         assert!(used("Running", "data") && used("Pending", "p-b"));
         assert!(!uses(&pod("Pending", ""), "data"), "it waits for another claim of that name");
-        assert!(!used("Running", "p-c") && !used("Running", "other") && !used("Succeeded", "data"));
+        assert!(!used("Running", "p-c") && !used("Running", "other"));
+        assert!(used("Succeeded", "data") && used("Failed", "p-b"), "the volumes may still be mounted");
+        let mut removed = pod("Failed", "n");
+        removed.metadata.deletion_grace_period_seconds = Some(0);
+        assert!(uses(&removed, "data") && !uses(&removed, "p-b"));
     }
 }

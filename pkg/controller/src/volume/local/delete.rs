@@ -8,7 +8,7 @@ use kube::Api;
 use kube::api::PostParams;
 use volume_binding::{Reclaim, Volume, VolumePhase};
 
-use super::volume::{FINALIZER, HOSTNAME, NODE, split};
+use super::volume::{FINALIZER, HOSTNAME, NODE, split, split_taken_over};
 use super::{PROVISIONER, Provisioner, folders};
 use crate::node::is_ready;
 use crate::skeleton::{Error, SyncResult, delete_uid, ignore_not_found, is_not_found, live};
@@ -82,18 +82,27 @@ impl Provisioner {
         let paths = (spec.local.as_ref().map(|local| &local.path), spec.host_path.as_ref().map(|host| &host.path));
         let path = paths.0.or(paths.1).ok_or("no path set")?;
         let owner = known.claim.as_ref().ok_or("no claim set")?;
-        let (parent, folder) = split(path, &owner.namespace, &owner.name)
-            .ok_or_else(|| format!("{path} is not the folder of a volume of {}", owner.key()))?;
         let Some(node) = self.node_of(known, live)? else {
             tracing::info!(volume = %known.name, "the volume's node is gone, and its folder with it");
             return Ok(());
         };
+        let (parent, folder) = split(path, &owner.namespace, &owner.name)
+            .or_else(|| split_taken_over(path, &known.name, self.configured_folder(known, &node).as_deref()))
+            .ok_or_else(|| format!("{path} is not the folder of a volume of {}", owner.key()))?;
         if self.nodes.get("", &node).is_some_and(|node| !is_ready(&node)) {
             // A request would time out; the node's return triggers another sync.
             return Err(format!("node {node} is not ready"));
         }
         let asked = folders::ask(&self.context.client, Method::DELETE, &node, parent, folder).await;
         asked.map_err(|refusal| refusal.text)
+    }
+
+    /// The node's folder in which this volume would be created today.
+    fn configured_folder(&self, volume: &Volume, node: &str) -> Option<String> {
+        let class = self.classes.get("", &volume.class);
+        let requested = class.as_ref().and_then(|class| class.parameters.as_ref()?.get("nodePath"));
+        let config = self.config.lock().clone().ok()?;
+        config.path(&volume.class, node, requested.map(String::as_str), &volume.name).ok().map(str::to_owned)
     }
 
     /// The name of the node with the folder; `None` if the cluster no longer has that node.

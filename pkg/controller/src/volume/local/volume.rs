@@ -117,6 +117,17 @@ pub fn split<'a>(path: &'a str, namespace: &str, claim: &str) -> Option<(&'a str
     (at > 0).then(|| (&path[..at], &path[at + 1..]))
 }
 
+/// Like [`split`], for a volume that was created for another claim than its last one. Its folder is either named after
+/// the volume, or follows a pattern below `configured`, the node's folder for volumes.
+pub fn split_taken_over<'a>(path: &'a str, volume: &str, configured: Option<&str>) -> Option<(&'a str, &'a str)> {
+    let named = path.rsplit_once('/').filter(|(_, name)| name.starts_with(&format!("{volume}_")));
+    named.or_else(|| {
+        let parent = configured?;
+        let folder = path.strip_prefix(parent)?.strip_prefix('/')?;
+        Some((&path[..parent.len()], folder))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,5 +195,14 @@ mod tests {
         let mut odd = claim();
         odd.metadata.annotations.get_or_insert_default().insert("volumeType".into(), "nfs".into());
         assert_eq!(object(&odd, &class(json!({}), "Delete")).unwrap_err(), r#""nfs" is not a recognised volume type"#);
+    }
+
+    #[test]
+    fn the_folder_is_found_after_another_claim_took_the_volume() {
+        assert_eq!(split_taken_over("/s/pvc-1_ns_first", "pvc-1", None), Some(("/s", "pvc-1_ns_first")));
+        assert_eq!(split_taken_over("/s/ns/first/x", "pvc-1", Some("/s")), Some(("/s", "ns/first/x")));
+        for foreign in ["/srv/ns/first", "/home/pvc-12_ns_first", "/s"] {
+            assert_eq!(split_taken_over(foreign, "pvc-1", Some("/s")), None, "{foreign}");
+        }
     }
 }
