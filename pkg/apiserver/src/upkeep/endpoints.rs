@@ -2,7 +2,8 @@
 //!
 //! With several servers, each renews a Lease `kube-system/apiserver-<name>` with its address. A Lease expires when
 //! *this* process has seen it unchanged for too long, so clocks need not agree. A single server writes no Lease until
-//! it sees that of another.
+//! it sees that of another. A server judges others only while its own renewals succeed on time: after a freeze or a cut,
+//! its copy of their Leases is old.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,6 +32,8 @@ const ADDRESS: &str = "coracle.io/address";
 /// Upstream's lifetime of a server's endpoint.
 const ALIVE: Duration = Duration::from_secs(15);
 const RENEW: Duration = Duration::from_secs(5);
+/// With a longer pause between two of its own renewals, this server may have missed those of others.
+const PAUSE_MAX: Duration = Duration::from_secs(9);
 
 /// The last observed change of a server's Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +58,13 @@ impl Sightings {
                 let address = address_of(lease).unwrap_or_default().to_owned();
                 self.0.insert(lease.name().to_owned(), Sighting { renewed: renewed.to_owned(), address, at: now });
             }
+        }
+    }
+
+    /// Gives all Leases their whole lifetime again if this server was out of touch since its renewal at `renewed`.
+    fn excuse_pause(&mut self, renewed: Instant, now: Instant) {
+        if now > renewed + PAUSE_MAX {
+            self.0.values_mut().for_each(|seen| seen.at = now);
         }
     }
 
@@ -107,17 +117,21 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
     let query = WatchQuery { selection, resource_version: registry.revision().to_string(), ..WatchQuery::default() };
     let mut watch = registry.watch(found.resource, Some(NAMESPACE), query)?;
     let (mut seen, mut next_renewal) = (Sightings::default(), Instant::now());
+    let mut renewed = Instant::now();
     loop {
+        let before = renewed;
+        let several = server.config.one_of_several || leases(&server).iter().any(|lease| lease.name() != own);
+        if several && Instant::now() >= next_renewal {
+            next_renewal = Instant::now() + RENEW;
+            renew(&server, &own).await?;
+            renewed = Instant::now();
+        }
         let now = Instant::now();
+        seen.excuse_pause(before, now);
         seen.update(&leases(&server), now);
         for dead in seen.dead(&own, now) {
             tracing::warn!(lease = dead, "server has not renewed its lease; removing its address from the endpoints");
             remove(&server, &dead).await?;
-        }
-        let several = server.config.one_of_several || seen.alive(&own, now).next().is_some();
-        if several && now >= next_renewal {
-            renew(&server, &own).await?;
-            next_renewal = now + RENEW;
         }
         let here = server.config.advertise_address.to_string();
         let addresses = seen.alive(&own, now).map(str::to_owned).chain([here]).collect();
@@ -224,5 +238,16 @@ mod tests {
         assert!(seen.dead("apiserver-b", start + Duration::from_secs(99)).is_empty(), "its own lease does not matter");
         seen.update(&[], start);
         assert_eq!(seen.next_end("apiserver-a"), None);
+    }
+
+    #[test]
+    fn a_thawed_server_does_not_take_the_others_for_dead() {
+        let (start, mut seen) = (Instant::now(), Sightings::default());
+        seen.update(&[lease("apiserver-b", "10.0.0.2", "x")], start);
+        let thawed = start + 4 * ALIVE;
+        seen.excuse_pause(start, thawed);
+        assert!(seen.dead("apiserver-a", thawed).is_empty());
+        seen.excuse_pause(thawed + ALIVE - RENEW, thawed + ALIVE);
+        assert_eq!(seen.dead("apiserver-a", thawed + ALIVE), ["apiserver-b"]);
     }
 }
