@@ -40,6 +40,8 @@ const BATCH: usize = 32;
 enum Report {
     /// A binding failed.
     Failed { key: ObjectKey, pod: Arc<Pod>, error: String },
+    /// The condition of an unschedulable pod was not written. Autoscalers wait for it.
+    Unsaid { key: ObjectKey, uid: String },
     /// The victims of the pod's preemption were deleted, or one was not. The pod is not tried before this.
     Evicted { key: ObjectKey, pod: Arc<Pod>, wakes: Wakes, gone: bool },
     /// The requests for a pod's volumes were written, or failed.
@@ -279,6 +281,10 @@ impl Driver {
                 tracing::warn!(pod = %key, error, "binding was rejected");
                 self.give_back(&key, &pod);
             }
+            Report::Unsaid { key, uid } => {
+                self.said.remove(&key);
+                self.queue.retry(&key, &uid, Instant::now());
+            }
             Report::Evicted { key, pod, wakes, gone } => self.evicted(&key, &pod, wakes, gone),
             Report::Volumes { key, uid, outcome } => self.volumes_asked_for(&key, &uid, outcome),
             Report::Devices { uid, outcome } => self.devices_written(&uid, outcome),
@@ -287,7 +293,9 @@ impl Driver {
 
     /// The pod has no node after all, unless the watch has meanwhile shown that it is placed or gone.
     fn give_back(&mut self, key: &ObjectKey, pod: &Arc<Pod>) {
-        if self.assumed.remove(key).is_some_and(|assumed| assumed.metadata.uid == pod.metadata.uid) {
+        // A late failure may be about an earlier pod of this name.
+        if self.assumed.get(key).is_some_and(|assumed| assumed.metadata.uid == pod.metadata.uid) {
+            self.assumed.remove(key);
             self.cluster.remove(&pod.metadata.uid);
             self.return_devices(&pod.metadata.uid);
             self.note_about(Events::POD_GONE, Subject::Pod(pod.clone()));

@@ -138,8 +138,9 @@ impl Writer {
         Ok(written)
     }
 
-    /// Reports that no node fits, in an Event and in the pod's `PodScheduled` condition.
-    pub async fn unschedulable(&self, pod: &Arc<Pod>, reason: &str, message: &str, nominated: Nominated) {
+    /// Reports that no node fits, in an Event and in the pod's `PodScheduled` condition. Returns false if the
+    /// condition has to be written again.
+    pub async fn unschedulable(&self, pod: &Arc<Pod>, reason: &str, message: &str, nominated: Nominated) -> bool {
         self.event(pod, pod, EventType::Warning, ("FailedScheduling", "Scheduling"), message);
         let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
         let mut status = json!({"conditions": [{
@@ -150,19 +151,22 @@ impl Writer {
             Nominated::Nowhere => status["nominatedNodeName"] = Value::Null,
             Nominated::Node(node) => status["nominatedNodeName"] = node.into(),
         }
-        self.patch_status(pod, &status).await;
+        self.patch_status(pod, &status).await
     }
 
-    async fn patch_status(&self, pod: &Arc<Pod>, status: &Value) {
+    async fn patch_status(&self, pod: &Arc<Pod>, status: &Value) -> bool {
         let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": status});
         let request = Request::patch(format!("{}/status", pod.path()))
             .header("content-type", "application/strategic-merge-patch+json")
             .body(patch.to_string().into_bytes());
-        let Ok(request) = request else { return };
+        let Ok(request) = request else { return false };
         match self.client.request::<Value>(request).await {
-            Ok(_) => {}
-            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {}
-            Err(error) => tracing::warn!(pod = %pod.metadata.name, %error, "cannot write the pod's condition"),
+            Ok(_) => true,
+            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => true,
+            Err(error) => {
+                tracing::warn!(pod = %pod.metadata.name, %error, "cannot write the pod's condition");
+                false
+            }
         }
     }
 

@@ -50,7 +50,9 @@ impl Driver {
         self.said.insert(key.clone(), message.clone());
         let (writer, reports, wakes) = (self.writer.clone(), self.reports.clone(), error.wakes);
         self.shutdown.spawn(async move {
-            writer.unschedulable(&pod, "Unschedulable", &message, nominated).await;
+            if !writer.unschedulable(&pod, "Unschedulable", &message, nominated).await {
+                let _ = reports.send(Report::Unsaid { key: key.clone(), uid: pod.metadata.uid.clone() }).await;
+            }
             let Some(nomination) = nomination else { return };
             let gone = writer.evict(&pod, &nomination).await;
             // The receiver lives until shutdown, after which there is nothing left to do.
