@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::failures::warn_once;
 use crate::pod::{PodExt as _, is_safe_name};
 
 /// How long a pod with stored copies of its objects waits for the server after its start.
@@ -37,14 +38,15 @@ impl Checkpoint {
     }
 
     /// Saves the pod. Of its status only the start time and the names of its claims are kept; the rest is read from the
-    /// runtime. Unchanged pods are not written again. A finished pod is removed, or it would run again.
-    pub fn save(&self, pod: &Pod) {
-        if !is_safe_name(pod.uid()) {
-            return;
+    /// runtime. Unchanged pods are not written again. A finished pod is removed, or it would run again. Returns false
+    /// if the write failed.
+    pub fn save(&self, pod: &Pod) -> bool {
+        if !is_safe_name(pod.uid()) || pod.is_mirror() {
+            return true;
         }
         if pod.is_terminal() {
             self.remove(pod.uid());
-            return;
+            return true;
         }
         let mut kept = pod.clone();
         kept.metadata.managed_fields = None;
@@ -57,9 +59,8 @@ impl Checkpoint {
                 ..Default::default()
             };
         }
-        if let Err(error) = write_changed(&self.path(pod.uid()), &kept) {
-            tracing::warn!(pod = pod.describe(), %error, "cannot checkpoint pod");
-        }
+        let written = write_changed(&self.path(pod.uid()), &kept);
+        written.inspect_err(|error| warn_once!((), error, pod = pod.describe(), "cannot checkpoint pod")).is_ok()
     }
 
     pub fn remove(&self, uid: &str) {
@@ -103,7 +104,7 @@ impl Given {
         }
         let kept = make_private(&self.folder).and_then(|()| write_changed(&self.path(name), value));
         if let Err(error) = kept {
-            tracing::warn!(name, %error, "cannot checkpoint an object of a pod");
+            warn_once!((), error, name, "cannot checkpoint an object of a pod");
         }
     }
 

@@ -9,6 +9,7 @@ use client::EventType::Warning;
 use component_base::clock::until_beat;
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::failures::warn_once;
 use crate::kubelet::Kubelet;
 use crate::names;
 use crate::pod::PodExt as _;
@@ -53,7 +54,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
         if shortage.signal.is_disk() {
             // Removing unused images hurts nobody, so it comes first.
             if let Err(error) = images.collect(&kubelet).await {
-                tracing::warn!(%error, "cannot remove unused images");
+                warn_once!((), error, "cannot remove unused images");
             }
             let Some(left) = shortages(&kubelet).await.first().copied() else { continue };
             shortage = left;
@@ -71,7 +72,9 @@ async fn evict_one(kubelet: &Arc<Kubelet>, shortage: Shortage) {
         return;
     }
     let Some((pod, used)) = choose(&pods, &usage, resource) else {
-        tracing::warn!(?shortage, "node is short of a resource, but there is no pod to evict");
+        if client::should_log(("no pod to evict", resource)) {
+            tracing::warn!(?shortage, "node is short of a resource, but there is no pod to evict");
+        }
         return;
     };
     evict(kubelet, &pod, PodFailure::disruption(EVICTED, message(&pod, shortage, used)), GRACE);

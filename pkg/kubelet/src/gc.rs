@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use client::EventType::Warning;
 use cri::v1;
 
+use crate::failures::warn_once;
 use crate::kubelet::Kubelet;
 use crate::names;
 use crate::node::{FileSystem, file_system};
@@ -23,30 +24,36 @@ const DEAD_KEPT: usize = 1;
 pub async fn remove_first_orphans(kubelet: &Arc<Kubelet>) {
     let mut wait = Duration::from_secs(5);
     while kubelet.shutdown.race(tokio::time::sleep(wait)).await.is_some() && !remove_orphans(kubelet).await {
-        wait = (wait * 2).min(Duration::from_secs(60));
+        wait = (wait * 2).min(Duration::from_secs(10));
     }
 }
 
 /// Stops and removes the sandboxes, containers and folders of pods that no longer exist anywhere. Returns whether
 /// nothing is left.
 pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
+    if kubelet.bound.as_ref().is_some_and(|pods| !pods.is_synced()) {
+        // A pod without a worker may only lack its checkpoint.
+        return false;
+    }
     let mut all_gone = true;
     if let Err(error) = remove_orphan_sandboxes(kubelet).await {
-        tracing::warn!(%error, "cannot remove orphaned sandboxes");
+        warn_once!((), error, "cannot remove orphaned sandboxes");
         all_gone = false;
     }
     for folder in std::fs::read_dir(kubelet.folders().all_pods()).into_iter().flatten().flatten() {
         let uid = folder.file_name().to_string_lossy().into_owned();
-        if !kubelet.has_worker(&uid)
-            && let Err(error) = PodVolumes::default().tear_down(&kubelet.volumes, &uid, Part::All).await
-        {
-            tracing::warn!(uid, %error, "cannot remove orphaned volumes");
+        if kubelet.has_worker(&uid) {
+            continue;
+        }
+        kubelet.cgroups.remove_orphan(&uid);
+        if let Err(error) = PodVolumes::default().tear_down(&kubelet.volumes, &uid, Part::All).await {
+            warn_once!(&uid, error, uid, "cannot remove orphaned volumes");
             all_gone = false;
         }
     }
     for uid in kubelet.claims.users().into_iter().filter(|uid| !kubelet.has_worker(uid)) {
         if let Err(error) = kubelet.claims.unprepare(&uid).await {
-            tracing::warn!(uid, %error, "cannot release the dynamic resources of a deleted pod");
+            warn_once!(&uid, error, uid, "cannot release the dynamic resources of a deleted pod");
             all_gone = false;
         }
     }
@@ -56,12 +63,14 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
 async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
     let runtime = &kubelet.runtime;
     let ours = |labels: &std::collections::BTreeMap<String, String>| labels.get(names::POD_UID).cloned();
-    for container in runtime.list_containers(None).await? {
-        if ours(&container.labels).is_some_and(|uid| !kubelet.has_worker(&uid)) {
-            runtime.stop_container(&container.id, Duration::from_secs(2)).await?;
-            runtime.remove_container(&container.id).await?;
-        }
-    }
+    let containers = runtime.list_containers(None).await?;
+    let orphans = containers.iter().filter(|c| ours(&c.labels).is_some_and(|uid| !kubelet.has_worker(&uid)));
+    // All at once, because their replacements may already run elsewhere.
+    let removals = orphans.map(|container| async {
+        runtime.stop_container(&container.id, Duration::from_secs(2)).await?;
+        runtime.remove_container(&container.id).await
+    });
+    futures::future::join_all(removals).await.into_iter().collect::<Result<(), _>>()?;
     for sandbox in runtime.list_pod_sandboxes(None).await? {
         if ours(&sandbox.labels).is_some_and(|uid| !kubelet.has_worker(&uid)) {
             tracing::info!(sandbox = sandbox.id, "removing an orphaned sandbox");

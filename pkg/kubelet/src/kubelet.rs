@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use client::informer::Informer;
-use client::{Change, Informers, Scope};
+use client::{Informers, Scope};
 use component_base::Shutdown;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::{Container, Node, Pod, ResourceStatus, Service};
@@ -46,6 +46,8 @@ pub struct Kubelet {
     pub informers: Option<Informers>,
     pub services: Option<Informer<Service>>,
     pub node: Option<Informer<Node>>,
+    /// The pods that are bound to this node.
+    pub bound: Option<Informer<Pod>>,
     pub events: Events,
     pub cgroups: Cgroups,
     pub volumes: volumes::Plugins,
@@ -298,24 +300,27 @@ impl Kubelet {
         if source == Source::Api && pod.is_mirror() {
             return;
         }
-        if let Some(checkpoint) = self.checkpoint.as_ref().filter(|_| source == Source::Api) {
-            checkpoint.save(&pod);
-        }
         let mut workers = self.workers.lock();
-        if let Some(handle) = workers.get(pod.uid()) {
-            handle.update(pod);
-            return;
+        match workers.get(pod.uid()) {
+            Some(handle) => handle.update(pod),
+            None => self.start_worker(&mut workers, pod),
         }
+    }
+
+    fn start_worker(&self, workers: &mut HashMap<String, Handle>, pod: Arc<Pod>) {
         let Some(this) = self.this.get().and_then(Weak::upgrade) else {
             return;
         };
         let uid = pod.uid().to_owned();
         let (weak, ended) = (Arc::downgrade(&this), uid.clone());
         let on_end = move || {
-            if let Some(kubelet) = weak.upgrade() {
-                kubelet.workers.lock().remove(&ended);
-                kubelet.weigh_burstable();
+            let Some(kubelet) = weak.upgrade() else { return };
+            let mut workers = kubelet.workers.lock();
+            if let Some(pod) = workers.remove(&ended).and_then(|handle| handle.successor()) {
+                kubelet.start_worker(&mut workers, pod);
             }
+            drop(workers);
+            kubelet.weigh_burstable();
         };
         workers.insert(uid, Handle::spawn(this, pod, on_end));
     }
@@ -325,63 +330,7 @@ impl Kubelet {
         if let Some(handle) = self.workers.lock().get(uid) {
             handle.remove();
         }
-    }
-
-    /// Follows the pods that are bound to this node in the API.
-    pub async fn follow_api(&self, pods: Informer<Pod>) {
-        let mut changes = pods.subscribe();
-        tokio::select! {
-            () = pods.synced() => {}
-            () = self.run_checkpointed() => {}
-        }
-        let mut first_list = true;
-        while let Some(change) = changes.next().await {
-            self.apply(change);
-            // After the first complete list, pods that only the checkpoint knows were deleted while the kubelet was
-            // away.
-            while let Some(change) = changes.try_next() {
-                self.apply(change);
-            }
-            if first_list && pods.is_synced() {
-                first_list = false;
-                self.drop_unknown(&pods);
-            }
-        }
-    }
-
-    fn apply(&self, change: Change<Pod>) {
-        let Change { old, new, .. } = change;
-        if let Some(old) = old
-            && new.as_ref().is_none_or(|new| new.uid() != old.uid())
-        {
-            self.remove(old.uid());
-        }
-        if let Some(new) = new {
-            self.upsert(new, Source::Api);
-        }
-    }
-
-    /// If the server does not respond for a while, runs the checkpointed pods. Never returns.
-    async fn run_checkpointed(&self) {
-        const PATIENCE: Duration = Duration::from_secs(3);
-        tokio::time::sleep(PATIENCE).await;
-        if let Some(checkpoint) = &self.checkpoint {
-            for pod in checkpoint.load() {
-                tracing::info!(pod = pod.describe(), "no API server is reachable; running pod from its checkpoint");
-                self.upsert(Arc::new(pod), Source::Checkpoint);
-            }
-        }
-        std::future::pending().await
-    }
-
-    fn drop_unknown(&self, pods: &Informer<Pod>) {
-        let known: std::collections::HashSet<String> = pods.store().list().iter().map(|p| p.uid().to_owned()).collect();
-        for pod in self.pods().iter().filter(|p| !p.is_static() && !known.contains(p.uid())) {
-            self.remove(pod.uid());
-        }
-        if let Some(checkpoint) = &self.checkpoint {
-            checkpoint.retain(&known);
-        }
+        self.statuses.forget(uid);
     }
 }
 

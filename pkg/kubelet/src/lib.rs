@@ -5,6 +5,7 @@
 
 pub mod actions;
 mod admission;
+mod api_pods;
 mod backoff;
 mod bus;
 mod cdi;
@@ -18,6 +19,7 @@ mod dns;
 mod drivers;
 mod events;
 mod eviction;
+mod failures;
 mod fields;
 mod gc;
 mod hooks;
@@ -37,6 +39,7 @@ mod probes;
 mod recent;
 mod resize;
 mod resources;
+mod restores;
 mod runtime;
 mod server;
 pub mod shutdown;
@@ -141,6 +144,8 @@ fn build(
         .map_err(io("creating the checkpoint folder"))?;
     let node_ip = config.node_ips.first().map_or_else(|| "127.0.0.1".to_owned(), ToString::to_string);
     let node_scope = client::Scope::object("", &config.node_name);
+    let bound = informers.as_ref().map(|i| i.get(kubelet::node_pods(&config.node_name)));
+    let server = config.client.clone().zip(bound.as_ref().map(client::Informer::store));
     let folders = volumes::Folders::new(&config.root_dir);
     let drivers = Arc::new(drivers::Drivers::default());
     let csi = volumes::Csi::new(drivers.clone(), &config, informers.clone(), folders.clone());
@@ -157,7 +162,7 @@ fn build(
         claims: Arc::new(claims::Claims::open(&config.root_dir, config.client.clone())),
         tokens: volumes::tokens::Tokens::new(config.client.clone()),
         probes: probes::Probes::new(runtime.clone(), events.clone(), node_ip),
-        statuses: status::manager::Statuses::new(config.client.clone(), shutdown.clone()),
+        statuses: status::manager::Statuses::new(server, shutdown.clone()),
         pleg: Arc::new(pleg::Pleg::default()),
         crash_backoff: backoff::Backoff::kubernetes(),
         checkpoint: config.client.is_some().then_some(checkpoint),
@@ -167,6 +172,7 @@ fn build(
         shutdown: shutdown.clone(),
         runtime,
         informers,
+        bound,
         events,
         cgroups: cgroups::Cgroups::detect(config.systemd_cgroups),
         machine,
@@ -260,18 +266,14 @@ fn start_sources(kubelet: &Arc<kubelet::Kubelet>) {
             }
         });
     }
-    let Some(informers) = kubelet.informers.clone() else {
+    let Some(pods) = kubelet.bound.clone() else {
         return;
     };
     start_loop("kubelet-node", kubelet, node::run);
-    let pods = informers.get::<k8s_openapi::api::core::v1::Pod>(kubelet::node_pods(&kubelet.config.node_name));
     let mirrored = pods.clone();
     start_loop("kubelet-mirror-pods", kubelet, move |kubelet| mirror::run(kubelet, mirrored.clone()));
     let followed = pods.clone();
-    start_loop("kubelet-pods", kubelet, move |kubelet| {
-        let pods = followed.clone();
-        async move { kubelet.follow_api(pods).await }
-    });
+    start_loop("kubelet-pods", kubelet, move |kubelet| api_pods::run(kubelet, followed.clone()));
     let kubelet = kubelet.clone();
     kubelet.shutdown.clone().spawn(async move {
         // Orphans can be identified only once all pods are known.

@@ -10,6 +10,7 @@ use kube::Api;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use serde_json::json;
 
+use crate::failures::{in_time, warn_once};
 use crate::kubelet::Kubelet;
 use crate::names;
 use crate::pod::PodExt as _;
@@ -26,7 +27,7 @@ pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
     pods.synced().await;
     loop {
         let statics = wanted.borrow_and_update().clone();
-        let failed = reconcile(&client, &kubelet, &pods, &statics).await.is_err();
+        let failed = in_time(reconcile(&client, &kubelet, &pods, &statics)).await.is_err();
         tokio::select! {
             changed = wanted.changed() => if changed.is_err() { return },
             _ = next_mirror_change(&mut changes) => {}
@@ -96,12 +97,9 @@ async fn create(client: &client::Client, kubelet: &Kubelet, pod: &Pod) -> Result
     match Api::<Pod>::namespaced(client.clone(), pod.namespace()).create(&PostParams::default(), &mirror).await {
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
         Err(error) => {
-            tracing::warn!(pod = pod.describe(), %error, "cannot create mirror pod, retrying");
+            warn_once!(pod.uid(), error, pod = pod.describe(), "cannot create mirror pod, retrying");
             Err(error)
         }
-        Ok(_) => {
-            kubelet.statuses.resend(pod.uid());
-            Ok(())
-        }
+        Ok(_) => Ok(()),
     }
 }

@@ -9,6 +9,7 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
+use crate::failures::warn_once;
 use crate::kubelet::Kubelet;
 use crate::names;
 use crate::runtime::PodRuntimeStatus;
@@ -114,13 +115,13 @@ pub async fn run(kubelet: Arc<Kubelet>) {
                             tokio::spawn(async move { deliver(&kubelet, &event).await });
                         }
                         Err(error) => {
-                            tracing::warn!(%error, "runtime closed the event stream; subscribing again");
+                            warn_once!((), error, "runtime closed the event stream; subscribing again");
                             break;
                         }
                     }
                 }
             }
-            Err(error) => tracing::warn!(%error, "cannot receive events from the container runtime, retrying"),
+            Err(error) => warn_once!((), error, "cannot receive events from the container runtime, retrying"),
         }
         tokio::time::sleep(RESUBSCRIBE).await;
     }

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::failures::warn_once;
 use crate::kubelet::Kubelet;
 use crate::objects::Objects;
 use crate::pod::PodExt as _;
@@ -37,6 +38,8 @@ pub struct Desired {
     pub evict: Option<(PodFailure, Duration)>,
     /// The pod is stopped because the machine is shutting down, and will start again with it, so it has not failed.
     pub returns: bool,
+    /// The pod is back at its source, as after a restore. A new worker runs it when this one has removed everything.
+    pub successor: Option<Arc<Pod>>,
 }
 
 /// The kubelet's handle to a worker.
@@ -55,7 +58,13 @@ impl Handle {
     /// Starts a worker. `gone` is called when everything of the pod is removed.
     pub fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'static) -> Self {
         let changed = Arc::new(Notify::new());
-        let desired = Arc::new(Mutex::new(Desired { pod: pod.clone(), gone: false, evict: None, returns: false }));
+        let desired = Arc::new(Mutex::new(Desired {
+            pod: pod.clone(),
+            gone: false,
+            evict: None,
+            returns: false,
+            successor: None,
+        }));
         let handle = Self {
             desired: desired.clone(),
             changed: changed.clone(),
@@ -106,14 +115,25 @@ impl Handle {
 
     pub fn update(&self, pod: Arc<Pod>) {
         let stop = pod.is_deleting();
-        let before = std::mem::replace(&mut self.desired.lock().pod, pod.clone());
+        let mut desired = self.desired.lock();
+        if desired.gone || desired.pod.is_deleting() && !stop {
+            (desired.gone, desired.successor) = (true, Some(pod));
+            return self.wake(true);
+        }
+        let before = std::mem::replace(&mut desired.pod, pod.clone());
+        drop(desired);
         if concerns_us(&before, &pod) {
             self.wake(stop);
         }
     }
 
+    pub fn successor(&self) -> Option<Arc<Pod>> {
+        self.desired.lock().successor.clone()
+    }
+
     pub fn remove(&self) {
-        self.desired.lock().gone = true;
+        let mut desired = self.desired.lock();
+        (desired.gone, desired.successor) = (true, None);
         self.wake(true);
     }
 
@@ -191,7 +211,7 @@ struct Worker {
 /// The delay after a failed sync (the runtime is unavailable, a volume is not ready), which grows with each failure.
 /// Objects that the pod refers to are watched, so the wait often ends early.
 const RETRY: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(20);
+const RETRY_MAX: Duration = Duration::from_secs(8);
 
 /// The result of a sync.
 enum Next {
@@ -202,6 +222,7 @@ enum Next {
 
 impl Worker {
     async fn run(mut self) {
+        let mut interrupted = false;
         loop {
             let desired = self.desired.lock().clone();
             if self.must_stop(&desired) {
@@ -211,10 +232,14 @@ impl Worker {
             let stop = self.stop.clone();
             // A pod that is deleted while it starts must not wait for the start.
             match stop.run_until_cancelled(self.sync(&desired.pod)).await {
-                None | Some(Ok(Next::Stop)) => break,
+                None => {
+                    interrupted = true;
+                    break;
+                }
+                Some(Ok(Next::Stop)) => break,
                 Some(Ok(Next::Wait)) => self.failures = 0,
                 Some(Err(error)) => {
-                    tracing::warn!(pod = desired.pod.describe(), %error, "cannot sync pod, retrying");
+                    warn_once!(desired.pod.uid(), error, pod = desired.pod.describe(), "cannot sync pod, retrying");
                     self.wake_in((RETRY * 2u32.saturating_pow(self.failures)).min(RETRY_MAX));
                     self.failures = self.failures.saturating_add(1).min(8);
                 }
@@ -224,7 +249,7 @@ impl Worker {
         self.terminate().await;
         self.ended.cancel();
         self.wait_for_deletion().await;
-        self.clean_up().await;
+        self.clean_up(interrupted).await;
     }
 
     fn must_stop(&self, desired: &Desired) -> bool {

@@ -86,10 +86,13 @@ impl Cgroups {
 
     /// The parent group of a pod's containers, for the runtime.
     pub fn pod_parent(&self, pod: &Pod) -> String {
-        let class = pod.qos_class();
+        self.pod_group(pod.qos_class(), pod.uid())
+    }
+
+    fn pod_group(&self, class: QosClass, uid: &str) -> String {
         match self.systemd {
-            None => format!("{}/pod{}", self.class_path(class), pod.uid()),
-            Some(_) => format!("{}-pod{}.slice", self.class_slice(class), pod.uid().replace('-', "_")),
+            None => format!("{}/pod{uid}", self.class_path(class)),
+            Some(_) => format!("{}-pod{}.slice", self.class_slice(class), uid.replace('-', "_")),
         }
     }
 
@@ -138,7 +141,17 @@ impl Cgroups {
 
     /// Removes a pod's group with the empty groups of its dead containers.
     pub fn remove_pod(&self, pod: &Pod) {
-        let group = self.pod_parent(pod);
+        self.remove(self.pod_parent(pod));
+    }
+
+    /// The same for a pod of which only the uid is known.
+    pub fn remove_orphan(&self, uid: &str) {
+        for class in [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort] {
+            self.remove(self.pod_group(class, uid));
+        }
+    }
+
+    fn remove(&self, group: String) {
         if let Some(slices) = self.systemd.clone() {
             tokio::task::spawn_blocking(move || {
                 if let Err(error) = slices.remove(&group) {
@@ -147,8 +160,13 @@ impl Cgroups {
             });
             return;
         }
-        for path in self.paths(&group) {
-            remove_tree(&path);
+        let hierarchies = match self.version {
+            Version::V2 => vec![self.root.clone()],
+            // runc has made the group in every hierarchy, not only in those with limits.
+            Version::V1 => fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| entry.path()).collect(),
+        };
+        for hierarchy in hierarchies {
+            remove_tree(&hierarchy.join(group.trim_start_matches('/')));
         }
     }
 
@@ -254,5 +272,14 @@ mod tests {
         let systemd = Cgroups::detect(true);
         assert_eq!(systemd.pod_parent(&pod), "kubepods-besteffort-poda_b.slice");
         assert_eq!(systemd.class_group(QosClass::Guaranteed), "kubepods.slice");
+    }
+
+    #[test]
+    fn a_pod_leaves_no_group_in_any_hierarchy() {
+        let root = tempfile::tempdir().expect("a folder");
+        let groups = ["cpu", "freezer", "systemd"].map(|name| root.path().join(name).join("kubepods/burstable/podu"));
+        groups.iter().for_each(|group| fs::create_dir_all(group.join("container")).expect("folders"));
+        Cgroups { root: root.path().to_owned(), version: Version::V1, ..Cgroups::detect(false) }.remove_orphan("u");
+        assert!(groups.iter().all(|group| !group.exists()));
     }
 }

@@ -10,6 +10,7 @@ use kube::api::{DeleteParams, ListParams};
 use tokio::time::Instant;
 
 use super::Claims;
+use crate::failures::warn_once;
 
 /// Upstream's delay, which is enough for a restart of the driver.
 const DELAY: Duration = Duration::from_secs(30);
@@ -60,7 +61,12 @@ pub async fn run(claims: Arc<Claims>, node: String) {
                     None
                 }
                 Err(error) => {
-                    tracing::warn!(driver, %error, "cannot delete the ResourceSlices of an absent driver, retrying");
+                    warn_once!(
+                        &driver,
+                        error,
+                        driver,
+                        "cannot delete the ResourceSlices of an absent driver, retrying"
+                    );
                     Some(Instant::now() + RETRY)
                 }
             };

@@ -15,6 +15,8 @@ use cri::{Remote, RuntimeService as _};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use tokio::io::unix::AsyncFd;
 
+use crate::failures::warn_once;
+
 /// The startup timeout; most of that time goes into loading images and containers.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_FIRST: Duration = Duration::from_millis(10);
@@ -105,7 +107,7 @@ pub async fn supervise(options: &Options, shutdown: &Shutdown) -> Result<Remote,
                         process = started;
                         break;
                     }
-                    Err(error) => tracing::error!(%error, "cannot start containerd, retrying"),
+                    Err(error) => warn_once!((), error, "cannot start containerd, retrying"),
                 }
             }
         }
@@ -151,7 +153,10 @@ fn start(options: &Options) -> Result<Process, Error> {
     }
     let config = options.root.join("config.toml");
     let text = settings::config_toml(options, &runc, &settings::Machine::detect(&options.root));
-    fs::write(&config, text).map_err(io_error(format!("writing {}", config.display())))?;
+    // Without a write, containerd also starts on a full disk.
+    if !fs::read_to_string(&config).is_ok_and(|present| present == text) {
+        fs::write(&config, text).map_err(io_error(format!("writing {}", config.display())))?;
+    }
     let log_path = options.root.join("containerd.log");
     let log = fs::OpenOptions::new().create(true).append(true).open(&log_path);
     let log = log.map_err(io_error(format!("opening {}", log_path.display())))?;

@@ -17,11 +17,12 @@ use super::csi_driver::{self, CsiError};
 use super::node_object;
 use super::usual_folder::{Link, REGISTRY, USUAL};
 use crate::claims;
+use crate::failures::warn_once;
 use crate::kubelet::Kubelet;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 /// A limit on plugins, in case somebody fills the folder with sockets.
 const PLUGINS_MAX: usize = 256;
 
@@ -61,7 +62,10 @@ pub async fn run(kubelet: Arc<Kubelet>) {
         }
     };
     let _link = Link::new(Path::new(USUAL), &kubelet.config.root_dir);
-    let announced = AbortOnDropHandle::new(tokio::spawn(node_object::announce(kubelet.clone())));
+    let announce = || AbortOnDropHandle::new(tokio::spawn(node_object::announce(kubelet.clone())));
+    let mut announced = announce();
+    let lost = Arc::new(tokio::sync::Notify::new());
+    let _restores = kubelet.node.as_ref().map(|node| crate::restores::follow(node, lost.clone()));
     let mut known: HashMap<PathBuf, (Identity, AbortOnDropHandle<()>)> = HashMap::new();
     loop {
         let found = sockets(&folder);
@@ -78,8 +82,13 @@ pub async fn run(kubelet: Arc<Kubelet>) {
                 (id, AbortOnDropHandle::new(task))
             });
         }
-        if watcher.changed().await.is_err() {
-            break;
+        tokio::select! {
+            changed = watcher.changed() => if changed.is_err() { break },
+            // The server has lost the CSINode or its drivers, so all plugins register again.
+            () = lost.notified() => {
+                announced = announce();
+                known.values_mut().for_each(|(id, _)| *id = Identity::default());
+            }
         }
     }
     drop(announced);
@@ -111,7 +120,7 @@ async fn register_until_done(kubelet: Arc<Kubelet>, socket: PathBuf) {
     let registered = loop {
         match register(&kubelet, &socket).await {
             Ok(registered) => break registered,
-            Err(error) => tracing::warn!(socket = %socket.display(), %error, "cannot register plugin, retrying"),
+            Err(error) => warn_once!(&socket, error, socket = %socket.display(), "cannot register plugin, retrying"),
         }
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(RETRY_MAX);

@@ -1,5 +1,6 @@
 //! The node's heartbeat: a Lease in `kube-node-lease`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::tree::typed;
@@ -10,30 +11,32 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::config::Timings;
+use crate::failures::{warn_once, within};
 
 const NAMESPACE: &str = "kube-node-lease";
 /// Retries are quick, because a node without a heartbeat is considered dead.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Renews the Lease until dropped.
-pub async fn run(client: client::Client, node: String, timings: Timings) {
+/// Renews the Lease until dropped. Notifies `returned` after missed heartbeats, because the node may count as lost.
+pub async fn run(client: client::Client, node: String, timings: Timings, returned: Arc<Notify>) {
     let leases: Api<Lease> = Api::namespaced(client.clone(), NAMESPACE);
+    let mut renewed = Instant::now();
     loop {
-        let renewal = tokio::time::timeout(timings.lease_renew, renew(&client, &leases, &node, timings));
-        let wait = match renewal.await {
-            Ok(Ok(())) => until_beat(timings.lease_renew),
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "cannot renew Lease, retrying");
-                RETRY
-            }
-            Err(_) => {
-                tracing::warn!("renewing the Lease timed out, retrying");
-                RETRY
-            }
-        };
-        tokio::time::sleep(wait).await;
+        if let Err(error) = within(timings.lease_renew / 2, renew(&client, &leases, &node, timings)).await {
+            warn_once!((), error, "cannot send the node's heartbeat, retrying");
+            tokio::time::sleep(RETRY).await;
+            continue;
+        }
+        let pause = std::mem::replace(&mut renewed, Instant::now()).elapsed();
+        if pause > timings.lease_renew * 3 / 2 {
+            tracing::info!("the node's heartbeats arrive again after {} s", pause.as_secs());
+            returned.notify_one();
+        }
+        tokio::time::sleep(until_beat(timings.lease_renew)).await;
     }
 }
 

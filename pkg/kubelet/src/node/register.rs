@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 
 use super::status;
 use crate::config::Config;
+use crate::failures::{in_time, warn_once};
 use crate::kubelet::Kubelet;
 
 const RETRY_FIRST: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(7);
+const RETRY_MAX: Duration = Duration::from_secs(3);
 
 /// Retries until it succeeds.
 pub async fn run(client: &client::Client, kubelet: &Arc<Kubelet>) {
@@ -26,7 +27,7 @@ pub async fn run(client: &client::Client, kubelet: &Arc<Kubelet>) {
                 tracing::info!(node = kubelet.config.node_name, "node registered");
                 return;
             }
-            Err(error) => tracing::warn!(%error, "cannot register node, retrying"),
+            Err(error) => warn_once!((), error, "cannot register node, retrying"),
         }
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(RETRY_MAX);
@@ -45,9 +46,9 @@ async fn register(client: &client::Client, kubelet: &Arc<Kubelet>) -> Result<(),
         "status": status,
     });
     let typed: Node = typed(&node).map_err(kube::Error::SerdeError)?;
-    match nodes.create(&PostParams::default(), &typed).await {
+    match in_time(nodes.create(&PostParams::default(), &typed)).await {
         Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.code == 409 => update(&nodes, config).await,
+        Err(kube::Error::Api(status)) if status.code == 409 => in_time(update(&nodes, config)).await,
         Err(error) => Err(error),
     }
 }

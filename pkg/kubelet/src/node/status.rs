@@ -1,18 +1,12 @@
-//! The node's status: computed frequently, sent when it has changed, and at a long interval regardless.
+//! Computes the node's status; [`super::report`] sends it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use client::EventType::Normal;
-use component_base::clock::until_beat;
 use cri::v1;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::Api;
-use kube::api::{Patch, PatchParams};
-use serde_json::{Value, json};
 
 use super::machine::Resources;
 use crate::eviction;
@@ -20,109 +14,10 @@ use crate::kubelet::Kubelet;
 use crate::names::NODE_IMAGES_MAX;
 use crate::shutdown;
 
-/// The interval until the node is ready, since everything waits for that.
-const STARTING: Duration = Duration::from_millis(100);
-const STARTING_MAX: Duration = Duration::from_secs(5);
 /// The last reported conditions, for their transition times.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
-    conditions: Vec<api::NodeCondition>,
-}
-
-/// Computes and sends the status until dropped.
-pub async fn run(client: client::Client, kubelet: Arc<Kubelet>) {
-    let nodes: Api<api::Node> = Api::all(client);
-    let name = kubelet.config.node_name.clone();
-    let mut known = Known::default();
-    if let Ok(node) = nodes.get(&name).await {
-        known.conditions = node.status.and_then(|s| s.conditions).unwrap_or_default();
-    }
-    kubelet.events.node(Normal, "Starting", "Starting kubelet.");
-    let mut sent: Option<(Value, Instant)> = None;
-    let mut wait = STARTING;
-    loop {
-        let in_use = kubelet.drivers.in_use.latest();
-        let status = compute(&kubelet, &known).await;
-        let ready = is_ready(&status);
-        announce(&kubelet, &known, &status);
-        known.conditions = status.conditions.clone().unwrap_or_default();
-        let essence = without_times(&status);
-        let due = sent
-            .as_ref()
-            .is_none_or(|(before, at)| *before != essence || at.elapsed() >= kubelet.config.timings.node_status_report);
-        if due {
-            let patch = json!({"status": whole_addresses(&status)});
-            match nodes.patch_status(&name, &PatchParams::default(), &Patch::Strategic(&patch)).await {
-                Ok(_) => sent = Some((essence, Instant::now())),
-                Err(kube::Error::Api(answer)) if answer.code == 404 => {
-                    // Somebody deleted the Node, so register it again.
-                    super::register::run(&nodes.clone().into_client(), &kubelet).await;
-                    sent = None;
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot send node status, retrying");
-                    sent = None;
-                }
-            }
-        }
-        if sent.is_some() {
-            kubelet.drivers.in_use.tell(in_use);
-        }
-        let delay = if ready && sent.is_some() { until_beat(kubelet.config.timings.node_status) } else { wait };
-        wait = if ready && sent.is_some() { STARTING } else { (wait * 2).min(STARTING_MAX) };
-        // Report immediately when the machine starts or cancels a shutdown, because it affects scheduling.
-        let turned = async {
-            match &kubelet.config.node_shutdown {
-                Some(settings) => settings.switch.turned().await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            () = tokio::time::sleep(delay) => {}
-            _ = turned => {}
-            // Pods wait for their volumes to appear in the status, and other nodes for them to disappear.
-            () = kubelet.drivers.in_use.changed_after(in_use) => {}
-            () = kubelet.devices.changed() => {}
-        }
-    }
-}
-
-fn is_ready(status: &api::NodeStatus) -> bool {
-    status.conditions.iter().flatten().any(|c| c.type_ == "Ready" && c.status == "True")
-}
-
-/// Records Events for transitions, which `kubectl describe node` shows.
-fn announce(kubelet: &Kubelet, known: &Known, status: &api::NodeStatus) {
-    let before = known.conditions.iter().find(|c| c.type_ == "Ready").map(|c| c.status == "True");
-    let now = is_ready(status);
-    if before != Some(now) {
-        let what = if now { "NodeReady" } else { "NodeNotReady" };
-        if before.is_some() || now {
-            let message = format!("Node {} status is now: {what}", kubelet.config.node_name);
-            kubelet.events.node(Normal, what, &message);
-        }
-    }
-}
-
-/// The status as a patch that replaces all addresses. The API would merge them by their types, but a dual-stack node has
-/// two of the same.
-fn whole_addresses(status: &api::NodeStatus) -> Value {
-    let mut tree = serde_json::to_value(status).unwrap_or_default();
-    if let Some(addresses) = tree.get_mut("addresses").and_then(Value::as_array_mut) {
-        addresses.push(json!({"$patch": "replace"}));
-    }
-    tree
-}
-
-/// The status without timestamps and fluctuating amounts, which alone are not worth sending.
-fn without_times(status: &api::NodeStatus) -> Value {
-    let mut tree = serde_json::to_value(status).unwrap_or_default();
-    for condition in tree.get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten() {
-        if let Some(map) = condition.as_object_mut() {
-            map.remove("lastHeartbeatTime");
-        }
-    }
-    tree
+    pub conditions: Vec<api::NodeCondition>,
 }
 
 /// The complete current status.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{LifecycleHandler, Pod};
 use tokio_util::sync::CancellationToken;
 
 use super::{ContainerStatus, PodRuntimeStatus, State};
+use crate::failures::warn_once;
 use crate::hooks;
 use crate::kubelet::Kubelet;
 use crate::pod::{PodExt as _, is_sidecar};
@@ -52,7 +53,7 @@ pub async fn kill_container(
     // A grace period of zero means an immediate kill. Otherwise there is a minimum, even if preStop used up the time.
     let left = if grace.is_zero() { Duration::ZERO } else { left.max(GRACE_MIN) };
     if let Err(error) = kubelet.runtime.stop_container(request.id, left).await {
-        tracing::warn!(pod = pod.describe(), container = request.name, %error, "cannot stop container");
+        warn_once!(request.id, error, pod = pod.describe(), container = request.name, "cannot stop container");
     }
 }
 

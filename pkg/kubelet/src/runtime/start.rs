@@ -92,6 +92,10 @@ impl Session<'_> {
         let config = self.configure(container, &image).await?;
         let restart_count = config.metadata.as_ref().map_or(0, |m| m.attempt);
         let id = self.create(container, config).await?;
+        // Only now: an attempt that fails earlier, as on a full disk, is no crash.
+        if self.status.find(&container.name).is_some_and(|last| last.state == State::Exited) {
+            self.kubelet.crash_backoff.next(&backoff_key(self.pod, container), Timestamp::now());
+        }
         if let Err(error) = self.kubelet.runtime.start_container(&id).await {
             let message = error.message();
             self.event(container, Warning, "Failed", &format!("Error: {message}"));
@@ -125,7 +129,6 @@ impl Session<'_> {
             let why = Waiting { reason: reason::CRASH_LOOP.to_owned(), message };
             return Err(NotStarted::Waiting { why, retry_in: Some(left) });
         }
-        self.kubelet.crash_backoff.next(&key, now);
         Ok(())
     }
 

@@ -13,6 +13,13 @@ pub const RESIZE_PENDING: &str = "PodResizePending";
 const DISRUPTION: &str = "DisruptionTarget";
 pub const OWNED: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
 
+const BY_KUBELET: &str = "TerminationByKubelet";
+
+/// Whether this is a condition that others write too, and that the kubelet sets if they have not.
+pub fn is_added_by_kubelet(condition: &PodCondition) -> bool {
+    condition.status == "True" && (condition.type_ == "PodScheduled" || condition.reason.as_deref() == Some(BY_KUBELET))
+}
+
 /// (status, reason, message)
 type Verdict = (bool, &'static str, String);
 
@@ -52,7 +59,7 @@ pub fn compute(
         all.push(pending);
     }
     if let Some(failure) = inputs.failure.filter(|failure| failure.is_disruption) {
-        let verdict = (true, "TerminationByKubelet", failure.message.clone());
+        let verdict = (true, BY_KUBELET, failure.message.clone());
         let before = old.iter().find(|c| c.type_ == DISRUPTION);
         all.push(condition(DISRUPTION, verdict, before, pod.metadata.generation, inputs));
     }
@@ -70,7 +77,7 @@ pub fn compute(
 /// ones that we add.
 fn current_conditions(pod: &Pod, old: &[PodCondition]) -> Vec<PodCondition> {
     let read = pod.status.as_ref().and_then(|s| s.conditions.clone()).unwrap_or_default();
-    let added = old.iter().filter(|c| !read.iter().any(|r| r.type_ == c.type_));
+    let added = old.iter().filter(|c| is_added_by_kubelet(c) && !read.iter().any(|r| r.type_ == c.type_));
     read.iter().chain(added).cloned().collect()
 }
 

@@ -1,70 +1,97 @@
-//! Sends pod statuses to the API server: only changes, one request at a time per pod, with retries.
+//! Keeps the status of each pod on the API server equal to the node's: one request at a time per pod, with retries.
+//!
+//! The comparison is always with the server's copy. Others change it too: the node controller marks the pods of a silent
+//! node as not ready, and a restored snapshot brings old addresses back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::Store;
 use component_base::Shutdown;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use parking_lot::Mutex;
-use serde_json::{Map, Value, json};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::conditions;
+use super::patch::patch;
+use crate::failures::{in_time, warn_once};
+use crate::names;
 use crate::pod::PodExt as _;
+use crate::restores::revision;
 
-const RETRY_FIRST: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(10);
+const RETRY_FIRST: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(4);
 /// How long the removal of a pod waits for its last status to be sent.
 const FLUSH: Duration = Duration::from_secs(10);
+/// How long the answer to a write counts while the watch shows an older pod. After a restore, the watch is right.
+const ECHO: Duration = Duration::from_secs(5);
+/// The least time between two writes of the same status, in case another writer insists on its own.
+const CORRECTION: Duration = Duration::from_secs(1);
 
-/// Fields that controllers and the scheduler write.
-const OF_OTHERS: [&str; 3] =
-    ["resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"];
+#[derive(Clone)]
+struct Wanted {
+    pod: Arc<Pod>,
+    status: PodStatus,
+    /// Counts the changes of the status.
+    version: u64,
+}
 
 struct Entry {
-    status: watch::Sender<(Arc<Pod>, PodStatus)>,
-    /// The last status that was sent; equal to the sender's when there is nothing left to do.
-    sent: watch::Sender<PodStatus>,
+    wanted: watch::Sender<Wanted>,
+    /// The last version for which there was nothing left to do.
+    settled: watch::Receiver<u64>,
+    _reporter: Option<AbortOnDropHandle<Option<()>>>,
 }
 
 /// The statuses of all pods on the node.
 pub struct Statuses {
-    client: Option<client::Client>,
+    server: Option<(client::Client, Store<Pod>)>,
     shutdown: Shutdown,
     entries: Mutex<HashMap<String, Entry>>,
 }
 
 impl Statuses {
-    pub fn new(client: Option<client::Client>, shutdown: Shutdown) -> Arc<Self> {
-        Arc::new(Self { client, shutdown, entries: Mutex::default() })
+    /// `server` is a client with the watched pods of this node.
+    pub fn new(server: Option<(client::Client, Store<Pod>)>, shutdown: Shutdown) -> Arc<Self> {
+        Arc::new(Self { server, shutdown, entries: Mutex::default() })
     }
 
-    /// Updates the status, which is sent if it differs from the last one sent or read.
+    /// Updates the status, which is sent if it differs from the server's.
     pub fn set(&self, pod: &Arc<Pod>, status: PodStatus) {
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(pod.uid()) {
-            entry.status.send_if_modified(|current| {
-                let changed = current.1 != status;
-                *current = (pod.clone(), status);
+            entry.wanted.send_if_modified(|wanted| {
+                let changed = wanted.status != status;
+                *wanted = Wanted { pod: pod.clone(), status, version: wanted.version + u64::from(changed) };
                 changed
             });
             return;
         }
-        let known = pod.status.clone().unwrap_or_default();
-        let (sender, receiver) = watch::channel((pod.clone(), status));
-        let sent = watch::Sender::new(known);
-        if let Some(client) = self.client.clone() {
-            let (shutdown, delivered) = (self.shutdown.clone(), sent.clone());
-            self.shutdown.spawn(async move { shutdown.race(send(client, receiver, delivered)).await });
+        let (wanted, changes) = watch::channel(Wanted { pod: pod.clone(), status, version: 1 });
+        let (progress, settled) = watch::channel(0);
+        let reporter = self.server.clone().map(|(client, watched)| {
+            let reporter = Reporter { api: Api::namespaced(client, pod.namespace()), watched, answer: None };
+            let shutdown = self.shutdown.clone();
+            AbortOnDropHandle::new(
+                self.shutdown.spawn(async move { shutdown.race(reporter.run(changes, progress)).await }),
+            )
+        });
+        entries.insert(pod.uid().to_owned(), Entry { wanted, settled, _reporter: reporter });
+    }
+
+    /// Compares again, because the server's copy of a pod has changed.
+    pub fn observe(&self, observed: &Pod) {
+        if let Some(entry) = self.entries.lock().get(local_uid(observed)) {
+            entry.wanted.send_modify(|_| {});
         }
-        entries.insert(pod.uid().to_owned(), Entry { status: sender, sent });
     }
 
     pub fn get(&self, uid: &str) -> Option<PodStatus> {
-        self.entries.lock().get(uid).map(|entry| entry.status.borrow().1.clone())
+        self.entries.lock().get(uid).map(|entry| entry.wanted.borrow().status.clone())
     }
 
     /// Whether the node has accepted the pod.
@@ -79,19 +106,9 @@ impl Statuses {
 
     /// Waits until the last status is sent, up to a limit.
     pub async fn flush(&self, uid: &str) {
-        let Some((wanted, mut sent)) =
-            self.entries.lock().get(uid).map(|e| (e.status.borrow().1.clone(), e.sent.subscribe()))
-        else {
-            return;
-        };
-        let _ = tokio::time::timeout(FLUSH, sent.wait_for(|sent| *sent == wanted)).await;
-    }
-
-    /// Sends the complete status again, because the API object was recreated.
-    pub fn resend(&self, uid: &str) {
-        if let Some(entry) = self.entries.lock().get(uid) {
-            entry.sent.send_replace(PodStatus::default());
-            entry.status.send_modify(|_| {});
+        let found = self.entries.lock().get(uid).map(|entry| (entry.wanted.borrow().version, entry.settled.clone()));
+        if let Some((version, mut settled)) = found {
+            let _ = timeout(FLUSH, settled.wait_for(|settled| *settled >= version)).await;
         }
     }
 
@@ -100,143 +117,101 @@ impl Statuses {
     }
 }
 
-/// Sends the statuses of one pod until it is forgotten.
-async fn send(
-    client: client::Client,
-    mut wanted: watch::Receiver<(Arc<Pod>, PodStatus)>,
-    sent: watch::Sender<PodStatus>,
-) {
-    let mut wait = RETRY_FIRST;
-    loop {
-        let (pod, status) = wanted.borrow_and_update().clone();
-        let known = sent.borrow().clone();
-        let delivered = match patch(&known, &status, &pod) {
-            None => Ok(()),
-            Some(body) => deliver(&client, &pod, &body).await,
-        };
-        match delivered {
-            Ok(()) => {
-                wait = RETRY_FIRST;
-                sent.send_replace(status);
-                if wanted.changed().await.is_err() {
-                    return;
+/// The uid under which the node runs a pod of the server. A mirror pod stands for a static one.
+fn local_uid(observed: &Pod) -> &str {
+    observed.annotations().get(names::MIRROR_POD).map_or(observed.uid(), String::as_str)
+}
+
+/// What the server had after the last write.
+struct Answer {
+    pod: Arc<Pod>,
+    /// The version of the status that was written.
+    version: u64,
+    at: Instant,
+}
+
+/// Writes the status of one pod.
+struct Reporter {
+    api: Api<Pod>,
+    watched: Store<Pod>,
+    answer: Option<Answer>,
+}
+
+impl Reporter {
+    async fn run(mut self, mut changes: watch::Receiver<Wanted>, settled: watch::Sender<u64>) {
+        let mut wait = RETRY_FIRST;
+        loop {
+            let wanted = changes.borrow_and_update().clone();
+            if let Err(error) = in_time(self.reconcile(&wanted)).await {
+                if !matches!(&error, kube::Error::Api(status) if matches!(status.code, 404 | 409)) {
+                    warn_once!((), error, pod = wanted.pod.describe(), "cannot send pod status, retrying");
                 }
-            }
-            Err(Failure::Gone) => {
-                // There is no server, and a flush must not wait.
-                sent.send_replace(status);
-                if wanted.changed().await.is_err() {
-                    return;
-                }
-            }
-            Err(Failure::Retry(error)) => {
-                tracing::debug!(pod = pod.describe(), error, "cannot send pod status, retrying");
-                tokio::time::sleep(wait).await;
+                sleep(wait).await;
                 wait = (wait * 2).min(RETRY_MAX);
-                if wanted.has_changed().is_err() {
-                    return;
-                }
+                continue;
+            }
+            wait = RETRY_FIRST;
+            settled.send_replace(wanted.version);
+            let awaits_echo = self.watched(&wanted).is_some_and(|watched| self.newer_than(&watched).is_some());
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = sleep(ECHO), if awaits_echo => {}
             }
         }
     }
-}
 
-enum Failure {
-    Gone,
-    Retry(String),
-}
+    fn watched(&self, wanted: &Wanted) -> Option<Arc<Pod>> {
+        self.watched.get(wanted.pod.namespace(), wanted.pod.name()).filter(|pod| local_uid(pod) == wanted.pod.uid())
+    }
 
-async fn deliver(client: &client::Client, pod: &Pod, body: &Value) -> Result<(), Failure> {
-    let api: Api<Pod> = Api::namespaced(client.clone(), pod.namespace());
-    match api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(body)).await {
-        Ok(_) => Ok(()),
-        // The pod was deleted, or replaced by another one with the same name.
-        Err(kube::Error::Api(status)) if status.code == 404 && pod.is_static() => {
-            Err(Failure::Retry("mirror pod does not exist yet".to_owned()))
+    fn newer_than(&self, watched: &Pod) -> Option<&Answer> {
+        self.answer.as_ref().filter(|answer| revision(&answer.pod.metadata) > revision(&watched.metadata))
+    }
+
+    async fn reconcile(&mut self, wanted: &Wanted) -> kube::Result<()> {
+        // The pod is gone or not listed yet. Its arrival wakes this task.
+        let Some(watched) = self.watched(wanted) else { return Ok(()) };
+        let answer = self.newer_than(&watched).filter(|answer| answer.at.elapsed() < ECHO);
+        let observed = answer.map_or(watched, |answer| answer.pod.clone());
+        match self.write(&observed, wanted).await {
+            Err(kube::Error::Api(status)) if status.code == 409 => {
+                let live = self.api.get(wanted.pod.name()).await?;
+                self.write(&live, wanted).await
+            }
+            outcome => outcome,
         }
-        Err(kube::Error::Api(status)) if status.code == 404 => Err(Failure::Gone),
-        Err(kube::Error::Api(status)) if status.code == 409 && is_gone(&api, pod).await => Err(Failure::Gone),
-        Err(error) => Err(Failure::Retry(error.to_string())),
+    }
+
+    async fn write(&mut self, observed: &Pod, wanted: &Wanted) -> kube::Result<()> {
+        let written = self.answer.as_ref().filter(|answer| answer.version == wanted.version);
+        // The server may store a status in another form. A second write would not change that.
+        let is_stored = written.is_some_and(|answer| answer.pod.status == observed.status);
+        // A restore has undone the deletion, so the end of the containers is not the end of the pod.
+        let is_back = wanted.pod.is_deleting() && !observed.is_deleting();
+        if is_stored || is_back || local_uid(observed) != wanted.pod.uid() {
+            return Ok(());
+        }
+        let Some(body) = patch(observed, &wanted.status, jiff::Timestamp::now()) else {
+            self.answer.take_if(|answer| revision(&answer.pod.metadata) != revision(&observed.metadata));
+            return Ok(());
+        };
+        if let Some(written) = written {
+            tokio::time::sleep_until(written.at + CORRECTION).await;
+        }
+        let mut pod = self.api.patch_status(observed.name(), &PatchParams::default(), &Patch::Strategic(body)).await?;
+        (pod.spec, pod.metadata.managed_fields) = (None, None);
+        self.answer = Some(Answer { pod: Arc::new(pod), version: wanted.version, at: Instant::now() });
+        Ok(())
     }
 }
 
 /// Whether the pod no longer exists on the server. A conflict alone may come from another writer.
 async fn is_gone(api: &Api<Pod>, pod: &Pod) -> bool {
-    match api.get_metadata_opt(pod.name()).await {
+    match in_time(api.get_metadata_opt(pod.name())).await {
         Ok(Some(there)) => there.metadata.uid.as_deref() != Some(pod.uid()),
         Ok(None) => true,
         Err(_) => false,
     }
-}
-
-/// A strategic merge patch from `old` to `new`; `None` if nothing changed. It contains only our own conditions.
-fn patch(old: &PodStatus, new: &PodStatus, pod: &Pod) -> Option<Value> {
-    let tree = |status: &PodStatus| match serde_json::to_value(status) {
-        Ok(Value::Object(map)) => map,
-        _ => Map::new(),
-    };
-    let (mut old, mut new) = (tree(old), tree(new));
-    OF_OTHERS.iter().for_each(|field| drop((old.remove(*field), new.remove(*field))));
-    let conditions = changed_conditions(old.remove("conditions"), new.remove("conditions"));
-    let mut changes = Map::new();
-    for (field, value) in &new {
-        if old.get(field) != Some(value) {
-            changes.insert(field.clone(), merged_list(field, old.get(field), value));
-        }
-    }
-    for field in old.keys().filter(|field| !new.contains_key(*field)) {
-        changes.insert(field.clone(), Value::Null);
-    }
-    if !conditions.is_empty() {
-        changes.insert("conditions".to_owned(), Value::Array(conditions));
-    }
-    if changes.is_empty() {
-        return None;
-    }
-    // The mirror pod of a static pod has a different uid.
-    let metadata = if pod.is_static() { json!({}) } else { json!({"uid": pod.uid()}) };
-    Some(json!({"metadata": metadata, "status": changes}))
-}
-
-/// A strategic merge patch merges these lists by address, so removed entries must be deleted explicitly.
-fn merged_list(field: &str, old: Option<&Value>, new: &Value) -> Value {
-    let (Value::Array(items), true) = (new, field == "podIPs" || field == "hostIPs") else {
-        return new.clone();
-    };
-    let gone = old.and_then(Value::as_array).into_iter().flatten().filter(|entry| !items.contains(entry));
-    let deletions = gone.map(|entry| json!({"$patch": "delete", "ip": entry.get("ip")}));
-    Value::Array(items.iter().cloned().chain(deletions).collect())
-}
-
-fn changed_conditions(old: Option<Value>, new: Option<Value>) -> Vec<Value> {
-    let list = |value: Option<Value>| match value {
-        Some(Value::Array(items)) => items,
-        _ => Vec::new(),
-    };
-    let (old, new) = (list(old), list(new));
-    let kind = |c: &Value| c.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let ours = |c: &Value| {
-        let kind = kind(c);
-        conditions::OWNED.contains(&kind.as_str())
-            || !old.iter().any(|o| o.get("type").and_then(Value::as_str) == Some(&kind))
-    };
-    let is_pending = |c: &Value| c.get("type").and_then(Value::as_str) == Some(conditions::RESIZE_PENDING);
-    let over = old.iter().any(is_pending) && !new.iter().any(is_pending);
-    let removal = over.then(|| json!({"type": conditions::RESIZE_PENDING, "$patch": "delete"}));
-    new.into_iter()
-        .filter(|c| ours(c) || is_pending(c))
-        .filter(|c| !old.contains(c))
-        .map(|mut c| {
-            // Fields of the previous condition must not remain.
-            if let Some(map) = c.as_object_mut() {
-                for field in ["reason", "message"] {
-                    map.entry(field).or_insert(Value::Null);
-                }
-            }
-            c
-        })
-        .chain(removal)
-        .collect()
 }
 
 /// Deletes the Pod object for good, unless it has been replaced. Returns whether it is gone.
@@ -247,40 +222,13 @@ pub async fn confirm_deletion(client: &client::Client, pod: &Pod) -> bool {
         preconditions: Some(Preconditions { uid: Some(pod.uid().to_owned()), resource_version: None }),
         ..DeleteParams::default()
     };
-    match api.delete(pod.name(), &parameters).await {
+    match in_time(api.delete(pod.name(), &parameters)).await {
         Ok(_) => true,
         Err(kube::Error::Api(status)) if status.code == 404 => true,
         Err(kube::Error::Api(status)) if status.code == 409 && is_gone(&api, pod).await => true,
         Err(error) => {
-            tracing::warn!(pod = pod.describe(), %error, "cannot delete the Pod object, retrying");
+            warn_once!((), error, pod = pod.describe(), "cannot delete the Pod object, retrying");
             false
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn status(value: Value) -> PodStatus {
-        serde_json::from_value(value).expect("a status")
-    }
-
-    #[test]
-    fn only_changes_are_sent_and_foreign_conditions_stay() {
-        let pod: Pod = serde_json::from_value(json!({"metadata": {"uid": "u"}})).expect("a pod");
-        let scheduled = json!({"type": "PodScheduled", "status": "True"});
-        let old = status(
-            json!({"phase": "Pending", "message": "m", "resourceClaimStatuses": [{"name": "c"}], "podIPs": [{"ip": "1.1.1.1"}], "conditions": [scheduled,
-            {"type": "Ready", "status": "False", "reason": "ContainersNotReady"}]}),
-        );
-        let new = status(json!({"phase": "Running", "podIPs": [{"ip": "1.2.3.4"}], "conditions": [
-            {"type": "Ready", "status": "True"}, {"type": "PodScheduled", "status": "False"}]}));
-        let sent = patch(&old, &new, &pod).expect("a patch");
-        let expected = json!({"metadata": {"uid": "u"}, "status": {
-            "phase": "Running", "message": null, "podIPs": [{"ip": "1.2.3.4"}, {"$patch": "delete", "ip": "1.1.1.1"}],
-            "conditions": [{"type": "Ready", "status": "True", "reason": null, "message": null}]}});
-        assert_eq!(sent, expected);
-        assert_eq!(patch(&new, &new, &pod), None);
     }
 }

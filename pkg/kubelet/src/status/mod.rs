@@ -3,6 +3,7 @@
 pub mod conditions;
 pub mod containers;
 pub mod manager;
+mod patch;
 pub mod phase;
 
 use std::collections::{BTreeMap, HashMap};

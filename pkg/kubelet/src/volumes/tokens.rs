@@ -11,6 +11,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::checkpoint::{Given, PATIENCE_WITH_KEPT};
+use crate::failures::warn_once;
 use crate::pod::PodExt as _;
 
 /// Tokens are renewed after this part of their lifetime, and after a day at the latest.
@@ -19,7 +20,7 @@ const RENEW_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay before the next attempt if a renewal fails.
-const RETRY: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_secs(10);
 
 /// The reason why there is no new token.
 #[derive(Debug, thiserror::Error)]
@@ -100,8 +101,11 @@ impl Tokens {
         let old = old.or_else(|| kept.filter(|_| error.is_silence()));
         match old {
             Some(token) => {
-                tracing::warn!(pod = pod.describe(), %error, "cannot renew token; keeping the old one");
-                Ok(Token { renew_at: now + RETRY, ..token })
+                warn_once!((), error, pod = pod.describe(), "cannot renew token; keeping the old one");
+                // Until then, no sync of the pod waits for the server again.
+                let token = Token { renew_at: Timestamp::now() + RETRY, ..token };
+                self.cached.lock().insert(key, token.clone());
+                Ok(token)
             }
             None => Err(error),
         }

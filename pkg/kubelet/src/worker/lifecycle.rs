@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::error::SyncError;
 use super::{Desired, RETRY, RETRY_MAX, Worker};
+use crate::failures::warn_once;
 use crate::gc;
 use crate::objects::Objects;
 use crate::pod::PodExt as _;
@@ -21,7 +22,7 @@ impl Worker {
             let pod = desired.pod.clone();
             self.take_failure(&desired);
             if let Err(error) = self.observe(&pod).await {
-                tracing::warn!(pod = pod.describe(), %error, "cannot stop pod, retrying");
+                warn_once!(pod.uid(), error, pod = pod.describe(), "cannot stop pod, retrying");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
@@ -36,7 +37,7 @@ impl Worker {
             tokio::select! {
                 outcome = kill => {
                     if let Err(error) = outcome {
-                        tracing::warn!(pod = pod.describe(), %error, "cannot stop pod, retrying");
+                        warn_once!(pod.uid(), error, pod = pod.describe(), "cannot stop pod, retrying");
                         tokio::time::sleep(RETRY).await;
                     }
                 }
@@ -57,7 +58,12 @@ impl Worker {
         let uid = self.desired.lock().pod.uid().to_owned();
         while let Err(error) = self.kubelet.claims.unprepare(&uid).await {
             let desired = self.desired.lock().clone();
-            tracing::warn!(pod = desired.pod.describe(), %error, "cannot release dynamic resources, retrying");
+            warn_once!(
+                desired.pod.uid(),
+                error,
+                pod = desired.pod.describe(),
+                "cannot release dynamic resources, retrying"
+            );
             if desired.gone || desired.returns {
                 return;
             }
@@ -135,7 +141,7 @@ impl Worker {
         self.kubelet.cgroups.remove_pod(&pod);
         let torn_down = self.volumes.tear_down(&self.kubelet.volumes, pod.uid(), part).await;
         if let Err(error) = &torn_down {
-            tracing::warn!(pod = pod.describe(), %error, "cannot release volumes, retrying later");
+            warn_once!(pod.uid(), error, pod = pod.describe(), "cannot release volumes, retrying later");
         }
         torn_down.is_ok()
     }
@@ -165,14 +171,14 @@ impl Worker {
         }
     }
 
-    /// Removes the containers, sandboxes, volumes and logs.
-    pub(super) async fn clean_up(&mut self) {
+    /// Removes the containers, sandboxes, volumes and logs. If a start was `interrupted`, the runtime may still finish it.
+    pub(super) async fn clean_up(&mut self, interrupted: bool) {
         let pod = self.desired.lock().pod.clone();
         loop {
             match self.clean_up_once(&pod).await {
                 Ok(()) => break,
                 Err(error) => {
-                    tracing::warn!(pod = pod.describe(), %error, "cannot clean up pod, retrying");
+                    warn_once!(pod.uid(), error, pod = pod.describe(), "cannot clean up pod, retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             }
@@ -185,10 +191,12 @@ impl Worker {
         if let Some(network) = &self.kubelet.config.pod_network {
             network.leave(pod.uid());
         }
-        if let Some(checkpoint) = &self.kubelet.checkpoint {
+        if let Some(checkpoint) = &self.kubelet.checkpoint
+            && self.desired.lock().successor.is_none()
+        {
             checkpoint.remove(pod.uid());
         }
-        if self.kubelet.claims.users().contains(pod.uid()) {
+        if interrupted || self.kubelet.claims.users().contains(pod.uid()) {
             let kubelet = self.kubelet.clone();
             kubelet.shutdown.clone().spawn(async move { gc::remove_first_orphans(&kubelet).await });
         }

@@ -160,7 +160,7 @@ impl Worker {
                     kubelet.events.pod(pod, Warning, message.step.reason(), &message.text);
                 }
                 tracing::debug!(pod = pod.describe(), %error, "cannot update volumes");
-                self.wake_in(Duration::from_secs(60));
+                self.wake_in(super::RETRY_MAX);
                 Ok(())
             }
             Err(troubles) => {

@@ -1,0 +1,155 @@
+//! A kubelet whose server is away, or has something else than the kubelet left there.
+
+use std::convert::Infallible;
+
+use http_body_util::BodyExt as _;
+use kube::client::Body;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::*;
+use crate::worker::tests::Bench;
+
+/// A server's objects by the name of their resource; `None` while it does not answer. Each change ends all watches, so
+/// that the kubelet lists again.
+#[derive(Clone, Default)]
+struct Server {
+    objects: watch::Sender<Option<Value>>,
+    patches: Arc<parking_lot::Mutex<Vec<Value>>>,
+}
+
+impl Server {
+    fn set(&self, resource: &str, object: Value) {
+        self.objects.send_replace(Some(json!({resource: object})));
+    }
+
+    fn status(&self, resource: &str) -> Value {
+        self.objects.borrow().as_ref().map_or(Value::Null, |all| all[resource]["status"].clone())
+    }
+
+    fn is_ready(&self, resource: &str) -> bool {
+        let conditions = self.status(resource)["conditions"].take();
+        conditions.as_array().into_iter().flatten().any(|c| c["type"] == "Ready" && c["status"] == "True")
+    }
+
+    async fn answer(self, request: http::Request<Body>) -> Value {
+        let mut changes = self.objects.subscribe();
+        let all = changes.wait_for(Option::is_some).await.expect("it lives").clone().unwrap_or_default();
+        let (parts, body) = request.into_parts();
+        let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
+        let resource = ["pods", "nodes"].into_iter().find(|name| path.contains(name)).unwrap_or_default();
+        let mut object = all[resource].clone();
+        let version = object["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
+        if query.contains("watch=true") {
+            if query.contains(&format!("resourceVersion={version}&")) {
+                changes.changed().await.expect("it lives");
+            }
+            return json!({"type": "ERROR", "object": {"code": 410}});
+        }
+        if path.ends_with("/status") {
+            let text = body.collect().await.expect("a body").to_bytes();
+            let mut patch: Value = serde_json::from_slice(&text).expect("JSON");
+            self.patches.lock().push(patch["status"].clone());
+            for list in patch["status"].as_object_mut().into_iter().flatten().filter_map(|(_, v)| v.as_array_mut()) {
+                list.retain(|item| item.get("$patch").is_none());
+            }
+            apimachinery::patch::merge_patch(&mut object, &patch).expect("merged");
+            object["metadata"]["resourceVersion"] = (100 + self.patches.lock().len()).to_string().into();
+            self.set(resource, object.clone());
+        } else if object.is_null() || query.contains("limit=") {
+            let items: Vec<_> = object.as_object().into_iter().collect();
+            return json!({"metadata": {"resourceVersion": version}, "items": items});
+        }
+        object
+    }
+
+    fn kubelet(&self) -> Bench {
+        let server = self.clone();
+        let service = tower::service_fn(move |request| {
+            let answer = server.clone().answer(request);
+            async { Ok::<_, Infallible>(http::Response::new(Body::from(format!("{}\n", answer.await).into_bytes()))) }
+        });
+        Bench::configured(|config| config.client = Some(client::Client::new(service, "default")))
+    }
+}
+
+fn pod(version: &str) -> Value {
+    json!({"metadata": {"name": "p", "namespace": "n", "uid": "healed", "resourceVersion": version},
+        "spec": {"containers": [{"name": "a", "image": "busybox:1"}]},
+        "status": {"podIP": "192.0.2.9", "podIPs": [{"ip": "192.0.2.9"}], "conditions": [{"type": "Ready", "status": "False"}]}})
+}
+
+/// A node that has started its saved pod without a server.
+async fn booted_alone() -> (Server, Bench) {
+    let server = Server::default();
+    let bench = server.kubelet();
+    let kubelet = &bench.kubelet;
+    kubelet.checkpoint.as_ref().expect("a checkpoint").save(&serde_json::from_value(pod("1")).expect("a pod"));
+    kubelet.given("healed").expect("a checkpoint").keep("services", &json!({}));
+    tokio::spawn(run(kubelet.clone(), kubelet.bound.clone().expect("a watch")));
+    bench.until("running", |b| b.phase("healed") == "Running").await;
+    (server, bench)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_of_a_pod_is_compared_with_the_servers() {
+    let (server, bench) = booted_alone().await;
+    // The first contact, a change by the node controller, and a restore.
+    for (round, version) in ["1", "200", "2"].into_iter().enumerate() {
+        server.set("pods", pod(version));
+        bench.until("ready", |_| server.is_ready("pods")).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let patches = server.patches.lock();
+        assert_eq!(patches.len(), round + 1);
+        assert_eq!(patches[round]["podIPs"][1], json!({"$patch": "delete", "ip": "192.0.2.9"}));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_list_stops_saved_pods() {
+    let (server, bench) = booted_alone().await;
+    server.set("pods", Value::Null);
+    bench.until("stopped", |b| b.called("remove_pod_sandbox") == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_a_restore_brings_back_runs_again() {
+    let (server, bench) = booted_alone().await;
+    server.set("pods", pod("1"));
+    bench.until("ready", |_| server.is_ready("pods")).await;
+    bench.kubelet.remove("healed");
+    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod("1")).expect("a pod")), Source::Api);
+    bench.until("started again", |b| b.called("start_container") == 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_pod_is_an_orphan_before_the_first_list() {
+    let (_server, bench) = booted_alone().await;
+    bench.kubelet.workers.lock().clear();
+    crate::gc::remove_orphans(&bench.kubelet).await;
+    assert_eq!(bench.called("stop_container"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_of_the_node_is_compared_with_the_servers() {
+    let server = Server::default();
+    let bench = server.kubelet();
+    tokio::spawn(crate::node::run(bench.kubelet.clone()));
+    for version in ["1", "200"] {
+        let conditions = json!([{"type": "Ready", "status": "Unknown"}, {"type": "Foreign", "status": "True"}]);
+        let metadata = json!({"name": "node-1", "resourceVersion": version});
+        server.set("nodes", json!({"metadata": metadata, "status": {"conditions": conditions}}));
+        bench.until("reported", |_| server.status("nodes")["nodeInfo"].is_object()).await;
+        tokio::time::sleep(Duration::from_secs(30)).await;
+    }
+    assert!(!json!(*server.patches.lock()).to_string().contains("Foreign"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fault_of_the_node_is_no_crash_loop() {
+    let (_server, bench) = booted_alone().await;
+    bench.fake.fail("create_container", 3);
+    bench.fake.exit("sandbox-0-a-0", 1);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    bench.until("restarted", |b| b.called("start_container") == 2).await;
+}
