@@ -14,6 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 const LIFETIME: Duration = Duration::from_secs(3600);
+/// The delay after a failed deletion, as while the store has no majority.
+const RETRY: Duration = Duration::from_secs(60);
 const PREFIX: &str = "/registry/core/events/";
 
 /// An event at its last write. A later write adds another entry with a newer revision.
@@ -72,7 +74,11 @@ impl Queue {
                 return;
             }
             while let Some(entry) = self.pop_due() {
-                expire(storage, &entry).await;
+                if !expire(storage, &entry).await {
+                    // All later ones wait behind it.
+                    let again = Entry { due: Instant::now() + RETRY, ..entry };
+                    self.entries.lock().unwrap_or_else(PoisonError::into_inner).push_front(again);
+                }
             }
         }
     }
@@ -84,7 +90,8 @@ impl Queue {
     }
 }
 
-async fn expire(storage: &Storage, entry: &Entry) {
+/// Returns false if the store failed.
+async fn expire(storage: &Storage, entry: &Entry) -> bool {
     let revision = entry.revision;
     let update = |current: Option<StoredObject>| {
         let same = current.is_some_and(|stored| stored.revision().get() == revision);
@@ -92,8 +99,10 @@ async fn expire(storage: &Storage, entry: &Entry) {
         Box::pin(std::future::ready(Ok::<_, std::convert::Infallible>(change))) as futures::future::BoxFuture<'_, _>
     };
     if let Err(error) = storage.guaranteed_update(&entry.key, update).await {
-        tracing::warn!(key = %entry.key, %error, "cannot delete an expired Event");
+        tracing::warn!(key = %entry.key, %error, "cannot delete an expired Event, retrying");
+        return false;
     }
+    true
 }
 
 /// The time since the event was last seen, as far as it is known.
