@@ -13,6 +13,7 @@ pub mod authentication;
 pub mod config_file;
 mod config_values;
 pub mod joining;
+mod lost_nodes;
 pub mod manual;
 pub mod network;
 pub mod scheduler;
@@ -95,6 +96,10 @@ pub struct ServerOptions {
     #[command(flatten)]
     pub snapshots: SnapshotOptions,
     #[command(flatten)]
+    pub monitor: lost_nodes::MonitorOptions,
+    #[command(flatten)]
+    pub tolerations: lost_nodes::TolerationOptions,
+    #[command(flatten)]
     pub node: NodeOptions,
     /// Do not run a node in this process
     #[arg(long, help_heading = "Parts")]
@@ -110,8 +115,9 @@ pub struct ServerOptions {
     #[arg(long, help_heading = "Parts")]
     pub disable_controller_manager: bool,
     /// Packaged components to leave out: dns, proxy, ingress (Ingresses and Gateways, with the classes coracle),
-    /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClass local-path)
-    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "ingress", "local-storage", "proxy", "servicelb"], help_heading = "Parts")]
+    /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClass local-path),
+    /// peer-checks (this node avoids machines that it cannot reach)
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "ingress", "local-storage", "peer-checks", "proxy", "servicelb"], help_heading = "Parts")]
     pub disable: Vec<String>,
 }
 
@@ -167,7 +173,7 @@ pub struct NodeOptions {
     #[arg(long, value_name = "NAME", env = "CORACLE_NODE_NAME")]
     pub node_name: Option<String>,
     /// Node IP address; in dual-stack clusters one of each family, separated by a comma [default: the source address of
-    /// the default route, for each family of the cluster]
+    /// the default route or else of a network interface, for each family of the cluster]
     #[arg(long, value_name = "IP")]
     pub node_ip: Option<PerFamily<IpAddr>>,
     /// Label for the node at registration, KEY=VALUE; may be repeated
@@ -252,6 +258,8 @@ pub struct ControllerOptions {
     /// CA certificates that pods trust for the API server [default: those in the kubeconfig]
     #[arg(long, value_name = "FILE")]
     pub root_ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub monitor: lost_nodes::MonitorOptions,
 }
 
 /// Arguments that are passed to another program unchanged.

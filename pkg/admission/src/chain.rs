@@ -60,6 +60,15 @@ impl Chain {
         Self { reader, plugins, extensions: Vec::new(), quota }
     }
 
+    /// Replaces the built-in plugin of the same name by one with other settings.
+    #[must_use]
+    pub fn with_plugin(mut self, plugin: impl Plugin + 'static) -> Self {
+        if let Some(place) = self.plugins.iter_mut().find(|built_in| built_in.name() == plugin.name()) {
+            *place = Box::new(plugin);
+        }
+        self
+    }
+
     /// Appends a webhook or policy engine.
     #[must_use]
     pub fn with_extension(mut self, extension: Arc<dyn Extension>) -> Self {

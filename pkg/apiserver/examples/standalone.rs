@@ -73,7 +73,7 @@ fn config(pki: &Pki, storage: storage::Storage, secure_port: u16) -> Outcome<Con
     let kubelet_leaf = pki.client_leaf("kubelet-client", "system:kube-apiserver", &["system:masters"])?;
     let kubelet_tls = Arc::new(pki.client_config(&kubelet_leaf)?);
     let outbound = Outbound::new(registry.clone(), kubelet_tls.clone(), true);
-    let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound));
+    let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()));
     Ok(Config {
         registry,
         authenticator: Arc::new(Anonymous::only_on(known, &["/livez", "/readyz", "/healthz", "/version"])),

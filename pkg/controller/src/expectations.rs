@@ -9,13 +9,14 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::ObjectKey;
+use client::{ObjectKey, WorkQueue};
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Older expectations are dropped: one wrong count is better than being stuck.
-const TIMEOUT: Duration = Duration::from_secs(300);
+/// Older expectations are dropped: one wrong count is better than being stuck. A cache never shows an object that
+/// came and went while its watch was broken.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Open {
     creations: HashSet<ObjectKey>,
@@ -38,17 +39,20 @@ struct State<K> {
 /// Open expectations of one controller, by the key of the object it syncs. Clones share them.
 pub struct Expectations<K> {
     state: Arc<Mutex<State<K>>>,
+    queue: WorkQueue<K>,
 }
 
 impl<K> Clone for Expectations<K> {
     fn clone(&self) -> Self {
-        Self { state: self.state.clone() }
+        Self { state: self.state.clone(), queue: self.queue.clone() }
     }
 }
 
 impl<K: Clone + Eq + Hash> Expectations<K> {
-    pub fn new() -> Self {
+    /// `queue` gets the owners whose expectations expire.
+    pub fn new(queue: &WorkQueue<K>) -> Self {
         Self {
+            queue: queue.clone(),
             state: Arc::new(Mutex::new(State {
                 open: HashMap::new(),
                 by_name: HashMap::new(),
@@ -116,11 +120,14 @@ impl<K: Clone + Eq + Hash> Expectations<K> {
         let mut state = self.state.lock();
         match state.open.get(owner) {
             None => true,
-            Some(open) if open.since.elapsed() > TIMEOUT => {
+            Some(open) if open.since.elapsed() >= TIMEOUT => {
                 Self::remove(&mut state, owner);
                 true
             }
-            Some(_) => false,
+            Some(open) => {
+                self.queue.add_after(owner.clone(), TIMEOUT.saturating_sub(open.since.elapsed()));
+                false
+            }
         }
     }
 
@@ -147,7 +154,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn satisfied_when_all_was_seen_or_given_up() {
-        let expectations = Expectations::new();
+        let queue = WorkQueue::new("test");
+        let expectations = Expectations::new(&queue);
         assert!(expectations.satisfied(&"rs"));
         expectations.expect_creation(&"rs", ObjectKey::new("ns", "a"));
         expectations.expect_deletion(&"rs", "uid-b");
@@ -158,7 +166,8 @@ mod tests {
         assert!(expectations.satisfied(&"rs"));
 
         expectations.expect_creation(&"rs", ObjectKey::new("ns", "lost"));
-        tokio::time::advance(TIMEOUT + Duration::from_secs(1)).await;
+        assert!(!expectations.satisfied(&"rs"));
+        assert_eq!(tokio::time::timeout(2 * TIMEOUT, queue.get()).await, Ok(Some("rs")), "no event wakes the owner");
         assert!(expectations.satisfied(&"rs"));
         assert_eq!(expectations.created(&ObjectKey::new("ns", "lost")), None);
     }

@@ -47,6 +47,7 @@ mod volume;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::election::{Election, Timings};
 use client::{Client, Informers, Recorder};
@@ -65,6 +66,7 @@ pub use certificates::identity::secret_name as node_identity_secret;
 pub use certificates::sign::Signers;
 pub use cronjob::Schedule;
 pub use load_balancer::{HostPort, LoadBalancerSettings};
+pub use node::silence::{NODE_GRACE, NODE_GRACE_MIN};
 pub use quota::QuotaUsage;
 pub use service_account_token::{SecretToken, TokenSigner};
 pub use skeleton::{ClientFor, Error};
@@ -92,6 +94,8 @@ pub struct Config {
     /// The certificates that pods use to verify the API server.
     pub root_ca_pem: String,
     pub timings: Timings,
+    /// How long a node may be silent before it is NotReady.
+    pub node_grace: Duration,
     /// How objects count against quotas; if missing, only admission updates the status of quotas.
     pub quota_usage: Option<Arc<dyn QuotaUsage>>,
     /// Signs certificates; if missing, requests wait for another signer.
@@ -237,7 +241,10 @@ fn all(config: &Config) -> Vec<Controller> {
             let pem = config.root_ca_pem.clone();
             move |context| root_ca::run(context, pem.clone())
         }),
-        Controller::new("node-controller", "node-controller", node::lifecycle::run),
+        Controller::new("node-controller", "node-controller", {
+            let grace = config.node_grace;
+            move |context| node::lifecycle::run(context, grace)
+        }),
         Controller::new("node-controller", "taint-eviction-controller", node::eviction::run),
     ];
     if let Some(signers) = config.signers.clone() {

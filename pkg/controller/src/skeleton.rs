@@ -62,7 +62,15 @@ pub enum Error {
     Task(String),
 }
 
+/// The longest delay before a retry if the server failed. The usual backoff would outlast an outage by its length.
+const OUTAGE_RETRY: Duration = Duration::from_secs(5);
+
 impl Error {
+    /// Whether the server failed or did not answer, which says nothing about the object.
+    fn is_outage(&self) -> bool {
+        matches!(self, Self::Client(error) if api_code(error).is_none_or(|(code, _)| code >= 500))
+    }
+
     /// Whether a retry resolves the error, so that it need not be logged.
     fn is_expected(&self) -> bool {
         match self {
@@ -152,10 +160,15 @@ where
                 }
             }
             Ok(Err(error)) => {
-                if error.is_expected() {
+                if error.is_expected()
+                    || !client::should_log((name, (!error.is_outage()).then_some(&key), std::mem::discriminant(&error)))
+                {
                     tracing::debug!(controller = name, ?key, %error, "retrying sync");
                 } else {
                     tracing::warn!(controller = name, ?key, %error, "sync failed, retrying");
+                }
+                if error.is_outage() {
+                    queue.add_after(key.clone(), OUTAGE_RETRY);
                 }
                 queue.add_rate_limited(key.clone());
             }
@@ -294,5 +307,22 @@ mod tests {
         let mut tasks = Tasks::new();
         tasks.feed(&informer, enqueue(&queue));
         assert_eq!(queue.get().await, Some(ObjectKey::new("ns", "a")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_goes_on_soon_after_a_long_outage() {
+        let (queue, mut tasks) = (WorkQueue::new("test"), Tasks::new());
+        let repaired = tokio::time::Instant::now() + Duration::from_secs(100);
+        let (synced, mut seen) = watch::channel(());
+        tasks.work("test", &queue, 1, move |()| {
+            if tokio::time::Instant::now() < repaired {
+                return std::future::ready(Err(kube::Error::Service("no answer".into()).into()));
+            }
+            synced.send_replace(());
+            std::future::ready(Ok(None))
+        });
+        queue.add(());
+        seen.changed().await.expect("the worker lives");
+        assert!(repaired.elapsed() <= OUTAGE_RETRY);
     }
 }

@@ -35,6 +35,7 @@ pub async fn controllers(options: ControllerOptions) -> anyhow::Result<()> {
         client,
         client_for: None,
         cluster_cidr: options.cluster_cidr,
+        node_grace: options.monitor.node_monitor_grace_period,
         root_ca_pem,
         identity: identity::lease_identity(),
         // Only servers have the keys.

@@ -55,7 +55,8 @@ pub fn build(
     let lister = Arc::new(apiserver::reader::TokenLister(registry.clone()));
     let tokens = context.authentication.tokens(&issuer, lister, outbound.clone(), shutdown);
     let authenticator = context.authentication.authenticator(pki.client_ca().cert(), tokens.clone())?;
-    let admission = Arc::new(apiserver::ChainHook::whole(&registry, authorizer.clone(), outbound));
+    let tolerations = context.options.tolerations.plugin();
+    let admission = Arc::new(apiserver::ChainHook::whole(&registry, authorizer.clone(), outbound, tolerations));
 
     let config = apiserver::Config {
         registry,

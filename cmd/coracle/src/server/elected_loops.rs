@@ -42,6 +42,7 @@ pub fn start(
             client: clients::in_process(server, clients::CONTROLLER_MANAGER, user),
             client_for: Some(clients::for_controllers(server)),
             cluster_cidr: options.network.cluster_cidr,
+            node_grace: options.monitor.node_monitor_grace_period,
             root_ca_pem: context.pki.server_ca().cert_pem(),
             identity,
             signers: Some(signers(context)),

@@ -1,6 +1,7 @@
 //! The scheduler and the controllers, in the server's process or in processes of their own.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::Client;
 use client::election::Timings;
@@ -25,6 +26,7 @@ pub struct Controllers {
     pub client_for: Option<controller::ClientFor>,
     pub cluster_cidr: PerFamily<IpNet>,
     pub root_ca_pem: String,
+    pub node_grace: Duration,
     /// Distinguishes processes that want the same Lease.
     pub identity: String,
     pub signers: Option<controller::Signers>,
@@ -62,6 +64,7 @@ pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &
         identity: controllers.identity,
         root_ca_pem: controllers.root_ca_pem,
         timings,
+        node_grace: controllers.node_grace,
         quota_usage: Some(Arc::new(AdmissionUsage)),
         signers: controllers.signers,
         token_signer: controllers.token_signer,

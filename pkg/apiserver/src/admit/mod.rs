@@ -30,6 +30,7 @@ impl ChainHook {
         registry: &Arc<Registry>,
         authorizer: Arc<dyn auth::authz::Authorizer>,
         outbound: Arc<Outbound>,
+        tolerations: admission::plugins::DefaultTolerationSeconds,
     ) -> Self {
         let reader = Arc::new(AdmissionReader::new(registry.clone()));
         let authorizer = Arc::new(Permissions(authorizer));
@@ -38,6 +39,7 @@ impl ChainHook {
         let validating = ValidatingPolicies::new(reader.clone(), authorizer.clone(), kinds);
         let webhooks = Webhooks::new(reader.clone(), authorizer.clone(), outbound);
         let chain = Chain::new(admission::Config { reader, authorizer, disabled: Vec::new() })
+            .with_plugin(tolerations)
             .with_extension(Arc::new(mutating))
             .with_extension(Arc::new(validating))
             .with_extension(Arc::new(webhooks));

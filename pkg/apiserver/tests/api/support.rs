@@ -202,7 +202,7 @@ impl Api {
         ]));
         let kubelet_tls = Arc::new(pki.client_config(&kubelet_leaf).unwrap());
         let outbound = apiserver::Outbound::new(registry.clone(), kubelet_tls.clone(), false);
-        let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound));
+        let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()));
         let config = Config {
             registry,
             authenticator: Arc::new(authenticator),

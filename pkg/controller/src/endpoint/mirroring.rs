@@ -41,7 +41,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     slices.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let controller = Arc::new(Controller {
-        expectations: Expectations::new(),
+        expectations: Expectations::new(&queue),
         services: services.store(),
         endpoints: endpoints.store(),
         slices: by_service(&slices.store()),

@@ -70,9 +70,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
     pods.synced().await;
     nodes.synced().await;
     slices.synced().await;
+    let queue = WorkQueue::new(NAME);
     let controller = Arc::new(Controller {
-        queue: WorkQueue::new(NAME),
-        expectations: Expectations::new(),
+        queue: queue.clone(),
+        expectations: Expectations::new(&queue),
         services: services.store(),
         pods: pods.store(),
         nodes: nodes.store(),

@@ -1,7 +1,7 @@
 //! Writes planned slices. Their names are chosen here, so that a late cache does not lead to duplicates.
 
 use client::{Cached as _, ObjectKey};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::api::PostParams;
@@ -38,7 +38,8 @@ pub(super) async fn apply(
             }
         }
     });
-    try_join_all(creations).await?;
+    // Each creation runs to its end: a cancelled one would leave its expectation open.
+    join_all(creations).await.into_iter().collect::<Result<(), _>>()?;
     let updates = plan.update.iter().map(|slice| {
         let api = &api;
         async move {

@@ -37,10 +37,11 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let pods = context.informers.get::<SlimPod>(Scope::all());
     jobs.synced().await;
     pods.synced().await;
+    let queue = WorkQueue::new(NAME);
     let controller = Arc::new(Controller {
-        queue: WorkQueue::new(NAME),
+        queue: queue.clone(),
         orphans: WorkQueue::new(ORPHANS),
-        expectations: Expectations::new(),
+        expectations: Expectations::new(&queue),
         backoffs: Mutex::default(),
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         free_pods: owner::orphan_pods(&pods.store()),

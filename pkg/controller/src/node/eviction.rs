@@ -12,6 +12,7 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::lifecycle::pods_by_node;
 use super::plan::{self, Stay};
@@ -20,12 +21,15 @@ use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, ignore_not_
 
 const NAME: &str = "noexec_taint_pod";
 const WORKERS: usize = 8;
+/// After an outage of the servers or a restore, a healthy node may have an old taint. It gets this long to report.
+const TIME_TO_REPORT: Duration = Duration::from_secs(15);
 
 struct Controller {
     nodes: Store<Node>,
     pods: Store<SlimPod>,
     /// Pods that are about to be deleted, and since when: most taints have no time of their own.
     marked: Mutex<HashMap<ObjectKey, Timestamp>>,
+    started: Instant,
     context: Context,
 }
 
@@ -66,6 +70,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         nodes: nodes.store(),
         pods: pods.store(),
         marked: Mutex::default(),
+        started: Instant::now(),
         context: context.clone(),
     });
     tasks.work(NAME, &queue, WORKERS, move |key| {
@@ -97,6 +102,10 @@ impl Controller {
         if until > now {
             self.marked.lock().insert(key, since);
             return Ok(Some(Duration::try_from(until.duration_since(now)).unwrap_or_default()));
+        }
+        let left = TIME_TO_REPORT.saturating_sub(self.started.elapsed());
+        if !left.is_zero() && no_execute(&node).iter().all(|taint| taint.key == plan::UNREACHABLE) {
+            return Ok(Some(left));
         }
         self.event(&pod, &format!("Marking for deletion Pod {key}"));
         let message = "Taint manager: deleting due to NoExecute taint";

@@ -1,22 +1,24 @@
 //! Node health: a silent node becomes Unknown, and taints keep pods off unhealthy nodes.
 //!
 //! A node counts as silent by the time since this process last saw its status or Lease change, never by the node's
-//! clock. Each node has a timer that fires when its silence becomes too long; there is no polling.
+//! clock. Each node has a timer that fires when its silence becomes too long.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use component_base::clock::until_beat;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use kube::Api;
-use kube::api::{Patch, PatchParams};
+use kube::api::{ListParams, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::plan::{self, Eviction, Pace};
+use super::silence::Silence;
 use crate::pod::SlimPod;
 use crate::skeleton::{Context, Error, SyncResult, Tasks, each, ignore_not_found};
 
@@ -28,8 +30,10 @@ struct Controller {
     queue: WorkQueue<ObjectKey>,
     nodes: Store<Node>,
     pods_by_node: Index<SlimPod>,
-    /// Time of the last sign of life from each node.
-    heard: Mutex<HashMap<String, Instant>>,
+    leases: Store<Lease>,
+    /// How long a node may be silent.
+    grace: Duration,
+    silence: Mutex<Silence>,
     /// When pods may be evicted from the next node of each zone.
     next_eviction: Mutex<HashMap<String, Instant>>,
     context: Context,
@@ -40,7 +44,7 @@ pub(crate) fn pods_by_node(pods: &Store<SlimPod>) -> Index<SlimPod> {
     pods.index("node", |pod| if pod.node_name.is_empty() { Vec::new() } else { vec![pod.node_name.clone()] })
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
+pub async fn run(context: Context, grace: Duration) -> Result<(), Error> {
     let nodes = context.informers.get::<Node>(Scope::all());
     let leases = context.informers.get::<Lease>(Scope::namespace(LEASES));
     let pods = context.informers.get::<SlimPod>(Scope::all());
@@ -51,11 +55,14 @@ pub async fn run(context: Context) -> Result<(), Error> {
         queue: WorkQueue::new(NAME),
         nodes: nodes.store(),
         pods_by_node: pods_by_node(&pods.store()),
-        heard: Mutex::default(),
+        leases: leases.store(),
+        grace,
+        silence: Mutex::new(Silence::new(grace)),
         next_eviction: Mutex::default(),
         context: context.clone(),
     });
     let mut tasks = Tasks::new();
+    tasks.spawn(controller.clone().pulse());
     tasks.feed(&nodes, {
         let c = controller.clone();
         move |change| {
@@ -80,18 +87,43 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
+/// Logs why a node is not ready, and when it returns.
+fn log_readiness(old: &Node, new: &Node) {
+    let Some(ready) = plan::condition(new, "Ready").filter(|_| plan::ready(old) != plan::ready(new)) else { return };
+    let node = new.name();
+    match ready.status.as_str() {
+        "True" => tracing::info!(
+            node,
+            before = plan::condition(old, "Ready").and_then(|c| c.message.as_deref()),
+            "node is Ready"
+        ),
+        "False" => tracing::warn!(node, cause = ready.message, "node is NotReady: its kubelet reports a fault"),
+        // Logged where it is set.
+        _ => {}
+    }
+}
+
 impl Controller {
+    async fn pulse(self: Arc<Self>) {
+        loop {
+            let period = self.silence.lock().pulse();
+            tokio::time::sleep(until_beat(period)).await;
+        }
+    }
+
     fn on_node(&self, change: &Change<Node>) {
         let name = change.key.name.as_str();
         let Some(new) = &change.new else {
-            self.heard.lock().remove(name);
+            self.silence.lock().forget(name);
             if let Some(old) = &change.old {
                 let text = format!("Node {name} event: Removing Node {name} from Controller");
                 self.event(old, "RemovingNode", &text);
             }
             return;
         };
-        if change.old.is_none() {
+        if let Some(old) = &change.old {
+            log_readiness(old, new);
+        } else {
             self.event(new, "RegisteredNode", &format!("Node {name} event: Registered Node {name} in Controller"));
         }
         let heartbeat =
@@ -116,7 +148,7 @@ impl Controller {
     }
 
     fn heard_of(&self, name: &str) {
-        self.heard.lock().insert(name.to_owned(), Instant::now());
+        self.silence.lock().heard_of(name);
     }
 
     fn event(&self, node: &Node, reason: &str, text: &str) {
@@ -128,19 +160,12 @@ impl Controller {
 
     async fn sync(&self, name: &str) -> SyncResult {
         let Some(node) = self.nodes.get("", name) else { return Ok(None) };
-        let heard = *self.heard.lock().entry(name.to_owned()).or_insert_with(Instant::now);
-        let left = plan::grace(&node).saturating_sub(heard.elapsed());
+        let left = plan::grace(&node, self.grace).saturating_sub(self.silence.lock().of(name));
         let mut marked = Ok(());
         if left.is_zero() {
             let changed = plan::unknown_conditions(&node, self.context.now());
             if !changed.is_empty() {
-                let api: Api<Node> = Api::all(self.context.client.clone());
-                let patch = json!({ "status": { "conditions": changed } });
-                let written = api.patch_status(name, &PatchParams::default(), &Patch::Strategic(&patch)).await;
-                ignore_not_found(written)?;
-                self.event(&node, "NodeNotReady", &format!("Node {name} status is now: NodeNotReady"));
-                // The change triggers another sync through the cache.
-                return Ok(None);
+                return self.mark_unknown(&node, &changed).await;
             }
             let serving = self.pods_by_node.get(name).into_iter().filter(|pod| pod.is_ready() && !pod.is_deleting());
             marked = each(serving.map(|pod| self.mark_not_ready(pod)).collect()).await;
@@ -162,6 +187,31 @@ impl Controller {
         marked?;
         let silence = (!left.is_zero()).then_some(left);
         Ok(silence.into_iter().chain(wait).min())
+    }
+
+    /// Writes the conditions of a silent node, unless only the caches have missed its heartbeat.
+    async fn mark_unknown(&self, node: &Node, conditions: &[NodeCondition]) -> SyncResult {
+        let name = node.name();
+        let cached = self.leases.get(LEASES, name);
+        let leases: Api<Lease> = Api::namespaced(self.context.informers.client().clone(), LEASES);
+        let live = leases.list(&ListParams::default().fields(&format!("metadata.name={name}"))).await;
+        // A server that fails this read takes no heartbeats either.
+        let live = live.inspect_err(|_| self.silence.lock().restart())?;
+        if live.items.first().map(|lease| &lease.spec) != cached.as_ref().map(|lease| &lease.spec) {
+            self.heard_of(name);
+        }
+        let (grace, silent) = (plan::grace(node, self.grace), self.silence.lock().of(name));
+        if silent < grace {
+            return Ok(Some(grace - silent));
+        }
+        let api: Api<Node> = Api::all(self.context.client.clone());
+        let metadata = json!({ "resourceVersion": node.metadata.resource_version });
+        let patch = json!({ "metadata": metadata, "status": { "conditions": conditions } });
+        ignore_not_found(api.patch_status(name, &PatchParams::default(), &Patch::Strategic(&patch)).await)?;
+        tracing::warn!(node = name, "node is NotReady: its kubelet has sent no heartbeat for {} s", silent.as_secs());
+        self.event(node, "NodeNotReady", &format!("Node {name} status is now: NodeNotReady"));
+        // The change triggers another sync through the cache.
+        Ok(None)
     }
 
     /// Whether the node's pods may be evicted now, and when to check again.

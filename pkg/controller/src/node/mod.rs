@@ -4,6 +4,7 @@ pub mod eviction;
 pub mod ipam;
 pub mod lifecycle;
 mod plan;
+pub mod silence;
 pub mod ttl;
 
 pub(crate) use plan::{is_ready, tolerates};

@@ -28,8 +28,6 @@ const PRESSURES: [(&str, &str); 4] = [
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
 ];
 
-/// How long a node may be silent.
-pub(super) const GRACE: Duration = Duration::from_secs(50);
 /// How long a node may take to start before its first report.
 pub(super) const STARTUP_GRACE: Duration = Duration::from_secs(60);
 /// Interval between evictions from different nodes.
@@ -62,8 +60,8 @@ pub(super) fn zone(node: &Node) -> String {
 }
 
 /// How long this node may be silent.
-pub(super) fn grace(node: &Node) -> Duration {
-    if condition(node, READY).is_some() { GRACE } else { STARTUP_GRACE }
+pub(super) fn grace(node: &Node, usual: Duration) -> Duration {
+    if condition(node, READY).is_some() { usual } else { STARTUP_GRACE }
 }
 
 /// The conditions to write for a node that has been silent for too long.
@@ -290,7 +288,8 @@ mod tests {
     #[test]
     fn silence_makes_every_reported_condition_unknown_once() {
         let mut silent = node(Some("True"), json!({}));
-        assert_eq!((grace(&silent), grace(&node(None, json!({})))), (GRACE, STARTUP_GRACE));
+        let usual = Duration::from_secs(20);
+        assert_eq!((grace(&silent, usual), grace(&node(None, json!({})), usual)), (usual, STARTUP_GRACE));
         let changed = unknown_conditions(&silent, Timestamp::UNIX_EPOCH);
         assert_eq!(changed.len(), 4);
         assert_eq!(changed[0].message.as_deref(), Some("Kubelet stopped posting node status."));

@@ -31,9 +31,10 @@ pub async fn run<K: ReplicaKind>(context: Context) -> Result<(), Error> {
     let pods = context.informers.get::<SlimPod>(client::Scope::all());
     sets.synced().await;
     pods.synced().await;
+    let queue = WorkQueue::new(K::QUEUE);
     let controller = Arc::new(Controller::<K> {
-        queue: WorkQueue::new(K::QUEUE),
-        expectations: Expectations::new(),
+        queue: queue.clone(),
+        expectations: Expectations::new(&queue),
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         orphans: owner::orphan_pods(&pods.store()),
         by_uid: owner::by_uid(&sets.store()),

@@ -52,9 +52,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
     pods.synced().await;
     claims.synced().await;
     revisions.synced().await;
+    let queue = WorkQueue::new(NAME);
     let controller = Arc::new(Controller {
-        queue: WorkQueue::new(NAME),
-        expectations: Expectations::new(),
+        queue: queue.clone(),
+        expectations: Expectations::new(&queue),
         by_uid: owner::by_uid(&sets.store()),
         sets: sets.store(),
         pods_by_owner: owner::pods_by_owner(&pods.store()),

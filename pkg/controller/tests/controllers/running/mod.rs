@@ -93,6 +93,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         identity: "test".to_owned(),
         root_ca_pem: api.pki.server_ca().cert_pem(),
         timings: Timings::default(),
+        node_grace: controller::NODE_GRACE,
         quota_usage,
         local_storage,
         load_balancer,

@@ -1,0 +1,53 @@
+//! Flags that say when a node counts as lost, and when its pods move. Names and defaults are upstream's.
+
+use std::time::Duration;
+
+use admission::plugins::DefaultTolerationSeconds;
+use clap::Args;
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Lost nodes")]
+pub struct MonitorOptions {
+    /// Time without a heartbeat after which a node is NotReady; at least 15s. Use the same on every server
+    #[arg(long, value_name = "DURATION", default_value = "50s", value_parser = parse_grace)]
+    pub node_monitor_grace_period: Duration,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Lost nodes")]
+pub struct TolerationOptions {
+    /// Time that new pods stay on a node that reports a fault, unless they have a toleration of their own
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub default_not_ready_toleration_seconds: u32,
+    /// Time that new pods stay on a silent node after its grace period, unless they have a toleration of their own
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub default_unreachable_toleration_seconds: u32,
+}
+
+impl TolerationOptions {
+    pub fn plugin(&self) -> DefaultTolerationSeconds {
+        DefaultTolerationSeconds {
+            not_ready_seconds: self.default_not_ready_toleration_seconds.into(),
+            unreachable_seconds: self.default_unreachable_toleration_seconds.into(),
+        }
+    }
+}
+
+fn parse_grace(text: &str) -> Result<Duration, String> {
+    let (grace, least) = (super::parse_duration(text)?, controller::NODE_GRACE_MIN);
+    if grace < least {
+        return Err(format!("nodes send a heartbeat every 10s, so the grace period must be at least {least:?}"));
+    }
+    Ok(grace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_grace_period_is_longer_than_a_heartbeat() {
+        assert_eq!(parse_grace("15s"), Ok(Duration::from_secs(15)));
+        assert!(parse_grace("10s").is_err_and(|why| why.ends_with("at least 15s")));
+    }
+}
