@@ -2,13 +2,14 @@
 //! it the rest. The node's components are also used by a server that runs a node.
 
 pub mod components;
+mod conditions;
 mod kubelet;
 mod labels;
 mod network;
 pub mod node;
 mod services;
 
-use anyhow::anyhow;
+use anyhow::ensure;
 use component_base::Shutdown;
 use join::node::{Agent, JoinedNode};
 
@@ -19,29 +20,26 @@ use crate::system::{identity, memory, requirements, service};
 
 pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     let mut node = local_node(&options)?;
-    let token = options.token.read()?.ok_or_else(|| {
-        anyhow!(
-            "a token is needed to join: give --token, --token-file or CORACLE_TOKEN; `coracle token create` on a server \
-             creates one"
-        )
-    })?;
+    let (token, data_dir) = (options.token.read()?, &options.common.data_dir);
+    let has_joined = join::node::has_joined(data_dir);
+    ensure!(has_joined || token.is_some(), join::TOKEN_NEEDED);
     // The flags and the machine are checked before anything is written.
     let checked = CheckedNode::check(&node).await?;
-    let data_dir = &options.common.data_dir;
-    if !join::node::has_joined(data_dir) {
+    if !has_joined {
         requirements::check_space_to_join(data_dir)?;
     }
     let joined = JoinedNode::join(&Agent {
         data_dir,
         server: &options.server,
-        token: &token,
+        token: token.as_deref(),
         node_name: &node.name,
         flannel_backend: options.node.flannel_backend.as_deref(),
     })
     .await?;
     let info = &joined.info;
     node.network.adopt(info);
-    node.ips = identity::node_addresses(options.node.node_ip, node.network.cluster_cidr.families());
+    node.ips =
+        identity::node_addresses(options.node.node_ip, node.network.cluster_cidr.families(), Some(&options.server))?;
     node.options.flannel_backend = Some(info.flannel_backend.clone());
 
     let shutdown = Shutdown::new();
@@ -73,11 +71,12 @@ fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
     let network = NetworkOptions::default();
     Ok(LocalNode {
         name: identity::node_name(options.node.node_name.as_deref())?,
-        ips: identity::node_addresses(options.node.node_ip, network.cluster_cidr.families()),
+        ips: identity::node_addresses(options.node.node_ip, network.cluster_cidr.families(), None)?,
         data_dir: options.common.data_dir.clone(),
         network,
         options: options.node.clone(),
         bind_address: options.bind_address,
         disable: options.disable.clone(),
+        peers: reachability::Peers::default(),
     })
 }

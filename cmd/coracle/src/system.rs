@@ -2,6 +2,7 @@
 
 pub mod host_names;
 pub mod identity;
+mod interfaces;
 pub mod memory;
 pub mod open_files;
 pub mod requirements;

@@ -17,12 +17,17 @@ pub const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
     Ok(LocalNode {
         name: identity::node_name(options.node.node_name.as_deref())?,
-        ips: identity::node_addresses(options.node.node_ip, options.network.cluster_cidr.families()),
+        ips: identity::node_addresses(
+            options.node.node_ip,
+            options.network.cluster_cidr.families(),
+            options.member.server.as_deref(),
+        )?,
         data_dir: options.common.data_dir.clone(),
         network: options.network.clone(),
         options: options.node.clone(),
         bind_address: options.api.bind_address,
         disable: options.disable.clone(),
+        peers: reachability::Peers::default(),
     })
 }
 

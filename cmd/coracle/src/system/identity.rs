@@ -1,10 +1,12 @@
 //! The names and addresses of this machine and process.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use families::{Family, PerFamily};
+use families::{Family, HasFamily as _, PerFamily};
+
+use super::interfaces;
 
 /// Nothing is sent to these addresses. Connecting a UDP socket to one shows which of our addresses the default route uses.
 const ROUTE_PROBE_V4: &str = "192.0.2.1:9";
@@ -33,32 +35,52 @@ pub fn node_name(given: Option<&str>) -> anyhow::Result<String> {
 }
 
 /// The node's addresses: `given`, or one for each family of the cluster that this machine has. A machine without any has
-/// loopback.
-pub fn node_addresses(given: Option<PerFamily<IpAddr>>, families: impl Iterator<Item = Family>) -> PerFamily<IpAddr> {
+/// loopback, unless it joins another machine at the URL `server`.
+pub fn node_addresses(
+    given: Option<PerFamily<IpAddr>>,
+    families: impl Iterator<Item = Family>,
+    server: Option<&str>,
+) -> anyhow::Result<PerFamily<IpAddr>> {
     if let Some(given) = given {
-        return given;
+        return Ok(given);
     }
-    let mut found = families.filter_map(routed_address);
-    let primary = found.next().unwrap_or_else(|| Ipv4Addr::LOCALHOST.into());
-    PerFamily::new(primary, found.next()).unwrap_or_else(|| primary.into())
+    let servers = std::cell::LazyCell::new(|| server.and_then(resolve).unwrap_or_default());
+    let mut found = families.filter_map(|family| {
+        let probe = if family == Family::V4 { ROUTE_PROBE_V4 } else { ROUTE_PROBE_V6 };
+        let address = source_towards(probe.parse().ok()?).or_else(|| {
+            let server = servers.iter().find(|server| server.ip().family() == family);
+            // The server's address may be a virtual one that this machine holds right now.
+            let source = server.and_then(|server| source_towards(*server).filter(|source| *source != server.ip()));
+            interfaces::address(family, source)
+        });
+        address.map(lasting)
+    });
+    let Some(primary) = found.next() else {
+        if server.is_some() && !servers.iter().any(|server| server.ip().is_loopback()) {
+            bail!("this machine has no address that other nodes can reach; set up its network or give --node-ip");
+        }
+        return Ok(IpAddr::from(Ipv4Addr::LOCALHOST).into());
+    };
+    Ok(PerFamily::new(primary, found.next()).unwrap_or_else(|| primary.into()))
 }
 
-/// The address that the default route uses.
-fn routed_address(family: Family) -> Option<IpAddr> {
-    let (any, probe): (IpAddr, _) = match family {
-        Family::V4 => (Ipv4Addr::UNSPECIFIED.into(), ROUTE_PROBE_V4),
-        Family::V6 => (Ipv6Addr::UNSPECIFIED.into(), ROUTE_PROBE_V6),
-    };
+fn resolve(url: &str) -> Option<Vec<SocketAddr>> {
+    let url: http::Uri = url.parse().ok()?;
+    let host = url.host()?.trim_matches(['[', ']']);
+    Some((host, url.port_u16().unwrap_or(443)).to_socket_addrs().ok()?.collect())
+}
+
+/// The address that the route to `target` uses.
+fn source_towards(target: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr = if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(probe).ok()?;
-    match socket.local_addr().ok()?.ip() {
-        address if address.is_unspecified() => None,
-        IpAddr::V6(address) => {
-            let interfaces = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
-            Some(lasting_address(&interfaces, address).into())
-        }
-        address => Some(address),
-    }
+    socket.connect(target).ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(|address| !address.is_unspecified())
+}
+
+fn lasting(address: IpAddr) -> IpAddr {
+    let IpAddr::V6(address) = address else { return address };
+    lasting_address(&std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default(), address).into()
 }
 
 /// Outgoing connections may use a temporary address (RFC 8981), which is replaced every day. Returns the lasting address
