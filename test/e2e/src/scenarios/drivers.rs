@@ -239,7 +239,9 @@ fn expanded(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
 
 /// An ephemeral volume, a raw block volume, and a volume whose driver does not exist.
 fn others(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
-    let inline = |driver: &str| format!("csi: {{driver: {driver}, volumeAttributes: {{a: b}}}}");
+    let inline = |driver: &str| format!("csi: {{driver: {driver}, fsType: ext4, volumeAttributes: {{a: b}}}}");
+    // With the default policy, an inline volume gets the pod's group if it names its file system.
+    k.apply(&objects().replace("Policy: File", "Policy: ReadWriteOnceWithFSType"))?;
     k.apply(&pod("inline", &inline(NAME), FOLDER, "touch /data/file"))?;
     k.apply(&format!(
         "{}{}",
@@ -261,6 +263,10 @@ fn others(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
         println!("     SKIPPED: devices, since this machine gives none");
     }
     ready(k, "pod/inline")?;
+    ensure!(
+        k.run("-n drivers exec inline -- stat -c %g /data")?.trim() == "2345",
+        "the inline volume's group is wrong"
+    );
     driver.heard("NodePublishVolume csi-")?;
     let calls = driver.calls();
     ensure!(!calls.contains("NodeStageVolume csi-"), "an inline volume was staged:\n{calls}");
@@ -304,8 +310,8 @@ fn restarted(cluster: &mut Cluster, k: &Kubectl, driver: &Driver) -> anyhow::Res
 fn gone(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     let calls = ["NodeUnpublishVolume", "NodeUnstageVolume", "ControllerUnpublishVolume", "DeleteVolume"];
     driver.end_in(&calls)?;
-    k.run("-n drivers delete pods --all --timeout=60s")?;
-    k.run("-n drivers delete pvc --all --timeout=60s")?;
+    // Both at once: no volume may be deleted before its node has released it.
+    k.run("-n drivers delete pvc,pods --all --timeout=120s")?;
     k.until(LIMIT, "get volumeattachments,pv -o name", |text| !text.contains("csi-") && !text.contains("/pvc-"))?;
     driver.ended_in(&calls)?;
     k.run(&format!("delete csidriver/{NAME} storageclass/folders"))?;

@@ -12,6 +12,7 @@ mod drivers;
 mod gateway;
 mod helm;
 mod lifecycle;
+mod mounts;
 mod network;
 mod node;
 mod operators;
@@ -53,6 +54,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("pods_keep_to_their_part_of_the_disk", node::disk),
     ("dashboards_find_containers", node::metrics),
     ("an_exit_after_a_restart_is_noticed", node::exits_after_a_restart),
+    ("subpaths_and_nested_mounts_work", mounts::of_charts),
     ("claims_keep_their_data", claims::keep_data),
     ("volumes_that_cannot_be_mounted_say_why", claims::wrong_volumes_are_told),
     ("disks_are_formatted_shared_and_grown", volumes::disks),
