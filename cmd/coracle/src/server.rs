@@ -5,6 +5,7 @@ mod api_server;
 mod authentication;
 mod clients;
 mod context;
+mod dns_service;
 mod elected_loops;
 mod ingress;
 mod join_cluster;
@@ -133,6 +134,7 @@ struct Running<'a> {
 impl Running<'_> {
     fn start_loops(&self, snapshots: SnapshotKeeper, shutdown: &Shutdown) -> anyhow::Result<()> {
         self.context.certificates.keep_renewed(shutdown);
+        dns_service::start(&self.context.options, self.admin.clone(), shutdown);
         remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
         ingress::start(self.context, self.server, self.admin.clone(), shutdown);
         virtual_addresses::start(self.context, self.storage, self.admin.clone(), shutdown);

@@ -118,6 +118,8 @@ pub struct Request {
     pub interface: String,
     /// Empty for a DEL whose namespace no longer exists.
     pub netns: String,
+    /// Empty if the runtime does not tell it.
+    pub pod_uid: String,
 }
 
 impl Request {
@@ -136,6 +138,7 @@ impl Request {
             container_id: get("CNI_CONTAINERID"),
             interface: get("CNI_IFNAME"),
             netns: get("CNI_NETNS"),
+            pod_uid: get("CNI_ARGS").split(';').find_map(|pair| pair.strip_prefix("K8S_POD_UID=")).unwrap_or("").into(),
         };
         if command != Command::Version {
             request.validate()?;

@@ -123,6 +123,10 @@ fn note_installed(options: &Options) -> Result<(), Error> {
     let ours = links.into_iter().filter(|link| link.is_symlink()).chain([options.conf_dir.join(CONFLIST)]);
     let text: String = ours.map(|path| format!("{}\n", path.display())).collect();
     let note = options.data_dir.join("installed");
+    // On a full disk, only an unchanged file lets the node start.
+    if fs::read_to_string(&note).is_ok_and(|noted| noted == text) {
+        return Ok(());
+    }
     fs::write(&note, text).map_err(Error::io(format!("writing {}", note.display())))
 }
 

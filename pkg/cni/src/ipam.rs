@@ -2,8 +2,10 @@
 //! work depends on the number of reservations, not on the size of the ranges.
 //!
 //! A lock on the folder guards all changes, so any number of plugin processes may run at once. Reservations from before
-//! a reboot are void, because no network namespace survives one.
+//! a reboot are void, because no network namespace survives one. But each pod gets its former address again: without
+//! an API server, the Services, names and policies of all nodes know only that one.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
 use std::net::IpAddr;
@@ -19,6 +21,7 @@ use crate::pool::Pool;
 const LOCK: &str = "lock";
 const BOOT: &str = "boot_id";
 const LAST: &str = "last_reserved_ip";
+const NOTE: &str = "pod_of_";
 
 /// The reservations of one network. Holds the lock until dropped.
 pub struct Ipam {
@@ -41,15 +44,40 @@ impl Ipam {
         flock(&lock, FlockOperation::LockExclusive).map_err(|e| failed("locking")(e.into()))?;
         let ipam = Self { dir: dir.to_owned(), pool, _lock: lock };
         if fs::read_to_string(dir.join(BOOT)).unwrap_or_default() != boot {
-            ipam.release_where(|_, _| true)?;
+            ipam.void_reservations()?;
             fs::write(dir.join(BOOT), boot).map_err(failed("writing to"))?;
         }
         Ok(ipam)
     }
 
-    /// Reserves the next free address after the last reserved one, so that a freed address is reused as late as
+    /// Voids all reservations, and keeps the notes of their pods. Notes of pods that did not return in a whole boot go.
+    fn void_reservations(&self) -> Result<(), Error> {
+        let mut reserved = Vec::new();
+        self.each(|address, _, _| {
+            reserved.push(address);
+            fs::remove_file(self.dir.join(address.to_string())).map_err(self.failed("writing to"))
+        })?;
+        for (address, _) in self.notes().filter(|(address, _)| !reserved.is_empty() && !reserved.contains(address)) {
+            let _ = fs::remove_file(self.note(address));
+        }
+        Ok(())
+    }
+
+    /// A symbolic link whose target is the UID of the address's pod. A power cut cannot leave it empty like a file.
+    fn note(&self, address: IpAddr) -> PathBuf {
+        self.dir.join(format!("{NOTE}{address}"))
+    }
+
+    fn notes(&self) -> impl Iterator<Item = (IpAddr, PathBuf)> {
+        fs::read_dir(&self.dir).into_iter().flatten().flatten().filter_map(|file| {
+            Some((file.file_name().to_str()?.strip_prefix(NOTE)?.parse().ok()?, fs::read_link(file.path()).ok()?))
+        })
+    }
+
+    /// Reserves the pod's address from before the reboot, or else the next free one
+    /// after the last reserved one, so that a freed address is reused as late as
     /// possible; with two families, one address of each. Returns the existing reservation if the interface has one.
-    pub fn reserve(&self, container_id: &str, interface: &str) -> Result<PerFamily<IpAddr>, Error> {
+    pub fn reserve(&self, container_id: &str, interface: &str, pod_uid: &str) -> Result<PerFamily<IpAddr>, Error> {
         let existing = self.find(container_id, interface)?;
         if let Some(addresses) = self.complete(&existing) {
             return Ok(addresses);
@@ -62,10 +90,20 @@ impl Ipam {
         let previous = fs::read_to_string(self.dir.join(LAST)).ok().and_then(|text| text.trim().parse().ok());
         let previous = previous.and_then(|address| self.pool.number_of(address));
         let start = previous.filter(|number| *number < last).map_or(first, |number| number + 1);
-        for number in (start..=last).chain(first..start) {
+        let noted: BTreeMap<u32, PathBuf> =
+            self.notes().filter_map(|(address, pod)| Some((self.pool.number_of(address)?, pod))).collect();
+        let own = noted.iter().filter(|(_, pod)| pod.as_os_str() == pod_uid).map(|(number, _)| *number);
+        let unused = (start..=last).chain(first..start).filter(|number| !noted.contains_key(number));
+        for number in own.chain(unused).chain(noted.keys().copied()) {
             let addresses = self.pool.addresses(number);
             if self.try_reserve(&addresses, container_id, interface)? {
-                fs::write(self.dir.join(LAST), addresses.primary().to_string()).map_err(self.failed("writing to"))?;
+                // Both only guide later choices, so a full disk fails no pod here.
+                let note = self.note(*addresses.primary());
+                let _ = match noted.contains_key(&number) {
+                    true => fs::remove_file(&note),
+                    false => fs::write(self.dir.join(LAST), addresses.primary().to_string()),
+                };
+                let _ = std::os::unix::fs::symlink(pod_uid, note);
                 return Ok(addresses);
             }
         }
@@ -87,7 +125,10 @@ impl Ipam {
         for (created, address) in addresses.iter().enumerate() {
             match File::create_new(self.dir.join(address.to_string())) {
                 Ok(mut file) => {
-                    write!(file, "{container_id}\n{interface}").map_err(self.failed("writing to"))?;
+                    if let Err(error) = write!(file, "{container_id}\n{interface}") {
+                        addresses.iter().take(created + 1).try_for_each(|address| self.free(*address))?;
+                        return Err(self.failed("writing to")(error));
+                    }
                 }
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                     return addresses.iter().take(created).try_for_each(|address| self.free(*address)).map(|()| false);
@@ -99,6 +140,8 @@ impl Ipam {
     }
 
     fn free(&self, address: IpAddr) -> Result<(), Error> {
+        // Only primary addresses have one.
+        let _ = fs::remove_file(self.note(address));
         fs::remove_file(self.dir.join(address.to_string())).map_err(self.failed("writing to"))
     }
 
@@ -171,7 +214,7 @@ mod tests {
     fn addresses_are_handed_out_in_turn_and_run_out() {
         let dir = tempfile::tempdir().unwrap();
         let ipam = Ipam::open(dir.path(), pool("10.1.0.0/29")).unwrap();
-        let reserve = |id: &str| ipam.reserve(id, "eth0").map(|ip| ip.to_string());
+        let reserve = |id: &str| ipam.reserve(id, "eth0", "").map(|ip| ip.to_string());
         assert_eq!(reserve("a").unwrap(), "10.1.0.2", "the first is the gateway");
         assert_eq!(reserve("a").unwrap(), "10.1.0.2", "the same interface keeps its own");
         assert_eq!(reserve("b").unwrap(), "10.1.0.3");
@@ -191,7 +234,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let reserve = |ranges: &str, id: &str| {
             let ipam = Ipam::open(dir.path(), pool(ranges)).unwrap();
-            ipam.reserve(id, "eth0").map(|addresses| addresses.to_string()).unwrap()
+            ipam.reserve(id, "eth0", "").map(|addresses| addresses.to_string()).unwrap()
         };
         assert_eq!(reserve("10.1.0.0/24", "old"), "10.1.0.2", "from before the second range");
         let both = "10.1.0.0/24,fd00:1::/64";
@@ -212,7 +255,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let ipam = Ipam::open(dir.path(), pool("fd00:1::/64")).unwrap();
         std::fs::write(dir.path().join(LAST), "fd00:1::ffff:fffe").unwrap();
-        let reserve = |id: &str| ipam.reserve(id, "eth0").map(|ip| ip.to_string()).unwrap();
+        let reserve = |id: &str| ipam.reserve(id, "eth0", "").map(|ip| ip.to_string()).unwrap();
         assert_eq!(["a", "b", "c"].map(reserve), ["fd00:1::ffff:ffff", "fd00:1::2", "fd00:1::3"]);
     }
 
@@ -220,9 +263,21 @@ mod tests {
     fn reservations_end_with_the_boot() {
         let dir = tempfile::tempdir().unwrap();
         let open = |boot: &str| Ipam::open_at_boot(dir.path(), pool("10.1.0.0/24"), boot).unwrap();
-        open("one").reserve("a", "eth0").unwrap();
+        open("one").reserve("a", "eth0", "").unwrap();
         assert!(!open("one").find("a", "eth0").unwrap().is_empty());
         assert!(open("two").find("a", "eth0").unwrap().is_empty());
+    }
+
+    #[test]
+    fn pods_get_their_former_addresses_after_a_reboot() {
+        let dir = tempfile::tempdir().unwrap();
+        let reserve = |boot: &str, pod: &str| {
+            let ipam = Ipam::open_at_boot(dir.path(), pool("10.1.0.0/29"), boot).unwrap();
+            ipam.reserve(&format!("{boot}-{pod}"), "eth0", pod).unwrap().to_string().replace("10.1.0.", "")
+        };
+        assert_eq!(["a", "b", "c", "d"].map(|pod| reserve("one", pod)), ["2", "3", "4", "5"]);
+        assert_eq!(["c", "new", "a", "newer"].map(|pod| reserve("two", pod)), ["4", "6", "2", "3"]);
+        assert_eq!(["b", "newer", "a"].map(|pod| reserve("three", pod)), ["5", "3", "2"]);
     }
 
     #[test]
@@ -233,7 +288,7 @@ mod tests {
                 .map(|n| {
                     let dir = dir.path();
                     scope.spawn(move || {
-                        Ipam::open(dir, pool("10.1.0.0/24")).unwrap().reserve(&format!("c{n}"), "eth0").unwrap()
+                        Ipam::open(dir, pool("10.1.0.0/24")).unwrap().reserve(&format!("c{n}"), "eth0", "").unwrap()
                     })
                 })
                 .collect();

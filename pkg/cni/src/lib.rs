@@ -32,6 +32,7 @@ use std::process::ExitCode;
 
 pub use error::Error;
 pub use host::{CONFLIST, Options, PLUGIN, configure};
+pub use ruleset::TABLE;
 
 /// The largest configuration accepted on standard input.
 const CONFIG_MAX: u64 = 4 << 20;

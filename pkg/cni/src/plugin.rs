@@ -38,7 +38,8 @@ fn add_loopback(config: &NetworkConfig, request: &Request) -> Result<Value, Erro
 
 fn add(config: &NetworkConfig, request: &Request) -> Result<Value, Error> {
     let pool = config.pool()?;
-    let addresses = Ipam::open(config.data_dir()?, pool)?.reserve(&request.container_id, &request.interface)?;
+    let addresses =
+        Ipam::open(config.data_dir()?, pool)?.reserve(&request.container_id, &request.interface, &request.pod_uid)?;
     let attached = attach(config, request, &pool.gateways(), addresses);
     if attached.is_err() {
         // Undo the partial setup; the first error is the one to report.

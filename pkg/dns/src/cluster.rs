@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::{Index, Informer, Informers, Scope, Store};
 
@@ -9,7 +10,10 @@ use crate::types::{EndpointSlice, Service};
 use crate::zone::Cluster;
 
 /// Reads the shared caches through indexes, so that a query touches only the objects that it is about.
+#[derive(Clone)]
 pub struct Watched {
+    /// Stays true when the informers stop: the server still answers its last queries then.
+    is_synced: Arc<AtomicBool>,
     services: Informer<Service>,
     slices: Informer<EndpointSlice>,
     store: Store<Service>,
@@ -33,13 +37,27 @@ impl Watched {
         let slices_by_address = slices.store().index("address", |slice: &EndpointSlice| {
             slice.endpoints.iter().flat_map(|e| e.addresses().map(|a| a.to_string().into())).collect()
         });
-        Self { services, slices, store, services_by_address, slices_by_service, slices_by_address }
+        Self {
+            is_synced: Arc::default(),
+            services,
+            slices,
+            store,
+            services_by_address,
+            slices_by_service,
+            slices_by_address,
+        }
+    }
+
+    /// Waits for complete caches. Names have answers only after that.
+    pub async fn synced(&self) {
+        tokio::join!(self.services.synced(), self.slices.synced());
+        self.is_synced.store(true, Ordering::Release);
     }
 }
 
 impl Cluster for Watched {
     fn is_synced(&self) -> bool {
-        self.services.is_synced() && self.slices.is_synced()
+        self.is_synced.load(Ordering::Acquire)
     }
 
     fn service(&self, namespace: &str, name: &str) -> Option<Arc<Service>> {

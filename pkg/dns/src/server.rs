@@ -1,51 +1,36 @@
-//! The DNS server on UDP and TCP port 53.
+//! The DNS protocol: from a query to its response.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
-use component_base::Shutdown;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use crate::Error;
 use crate::forward::{Forwarder, Question, UDP_PAYLOAD};
 use crate::metrics;
 use crate::zone::{Answer, Cluster, Zone};
 
 /// The number of queries waiting for a resolver, and of TCP connections; any beyond that are refused.
-const FORWARDED_MAX: usize = 1_500;
-const CONNECTIONS_MAX: usize = 256;
-/// The idle timeout of a TCP connection.
-const IDLE: Duration = Duration::from_secs(10);
+const FORWARDED_MAX: u16 = 1_500;
+const CONNECTIONS_MAX: u16 = 256;
 /// The size limit of a UDP response to a client without EDNS.
 const UDP_PLAIN: u16 = 512;
 /// The number of aliases followed within the cluster.
 const ALIASES_MAX: usize = 8;
 
-struct Shared<C> {
+pub struct Server<C> {
     zone: Zone,
     cluster: C,
     forwarder: Forwarder,
-    forwarded: Arc<Semaphore>,
-    connections: Arc<Semaphore>,
+    pub(crate) forwarded: Arc<Semaphore>,
+    pub(crate) connections: Arc<Semaphore>,
     /// Rotates the order of the records, so that clients that use the first one are spread out.
     turn: AtomicUsize,
 }
 
-/// A server that is bound but not running yet.
-pub struct Server<C> {
-    shared: Arc<Shared<C>>,
-    udp: Vec<Arc<UdpSocket>>,
-    tcp: Vec<TcpListener>,
-}
-
 /// The first step of a response: complete, or waiting for a resolver.
-enum First {
+pub(crate) enum First {
     Done(Message),
     /// The records so far, and the query for the rest.
     Forward {
@@ -55,121 +40,20 @@ enum First {
 }
 
 impl<C: Cluster> Server<C> {
-    pub async fn bind(zone: Zone, cluster: C, forwarder: Forwarder, listen: Vec<SocketAddr>) -> Result<Self, Error> {
-        let (mut udp, mut tcp) = (Vec::new(), Vec::new());
-        for address in listen {
-            let failed = |source| Error::Listen { address, source };
-            let socket = UdpSocket::bind(address).await.map_err(failed)?;
-            // Port 0 (in tests) must become the same port for UDP and TCP.
-            let address = socket.local_addr().map_err(failed)?;
-            tcp.push(TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?);
-            udp.push(Arc::new(socket));
-        }
-        let forwarded = Arc::new(Semaphore::new(FORWARDED_MAX));
-        let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let shared = Shared { zone, cluster, forwarder, forwarded, connections, turn: AtomicUsize::new(0) };
-        Ok(Self { shared: Arc::new(shared), udp, tcp })
+    pub fn new(zone: Zone, cluster: C, forwarder: Forwarder) -> Self {
+        let forwarded = Arc::new(Semaphore::new(FORWARDED_MAX.into()));
+        let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX.into()));
+        Self { zone, cluster, forwarder, forwarded, connections, turn: AtomicUsize::new(0) }
     }
 
-    /// The addresses that the server listens on.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.udp.iter().filter_map(|socket| socket.local_addr().ok()).collect()
+    /// Waits until no query waits for a resolver, and no connection is open.
+    pub(crate) async fn drained(&self) {
+        drop(self.forwarded.acquire_many(FORWARDED_MAX.into()).await);
+        drop(self.connections.acquire_many(CONNECTIONS_MAX.into()).await);
     }
 
-    /// Serves until `shutdown`.
-    pub async fn run(self, shutdown: Shutdown) {
-        let mut tasks = tokio::task::JoinSet::new();
-        for socket in self.udp {
-            tasks.spawn(serve_udp(self.shared.clone(), socket));
-        }
-        for listener in self.tcp {
-            tasks.spawn(serve_tcp(self.shared.clone(), listener));
-        }
-        shutdown.triggered().await;
-    }
-}
-
-async fn serve_udp<C: Cluster>(shared: Arc<Shared<C>>, socket: Arc<UdpSocket>) {
-    let mut buffer = [0; 4096];
-    loop {
-        let (size, peer) = match socket.recv_from(&mut buffer).await {
-            Ok(received) => received,
-            Err(error) => {
-                // An ICMP error about an earlier response; the socket still works.
-                tracing::debug!(%error, "receiving failed");
-                tokio::task::yield_now().await;
-                continue;
-            }
-        };
-        let Some((first, limit)) = shared.start(&buffer[..size], true) else { continue };
-        match first {
-            First::Done(response) => send(&socket, peer, &response, limit).await,
-            First::Forward { response, question } => {
-                let (shared, socket) = (shared.clone(), socket.clone());
-                let Ok(slot) = shared.forwarded.clone().try_acquire_owned() else {
-                    send(&socket, peer, &failure(response), limit).await;
-                    continue;
-                };
-                tokio::spawn(async move {
-                    let response = shared.finish(response, question).await;
-                    send(&socket, peer, &response, limit).await;
-                    drop(slot);
-                });
-            }
-        }
-    }
-}
-
-async fn send(socket: &UdpSocket, peer: SocketAddr, response: &Message, limit: u16) {
-    let Some(bytes) = encode(response, limit) else { return };
-    if let Err(error) = socket.send_to(&bytes, peer).await {
-        tracing::debug!(%peer, %error, "answering failed");
-    }
-}
-
-async fn serve_tcp<C: Cluster>(shared: Arc<Shared<C>>, listener: TcpListener) {
-    loop {
-        let Ok(slot) = shared.connections.clone().acquire_owned().await else { return };
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let shared = shared.clone();
-                tokio::spawn(async move {
-                    // Errors of a connection concern only its client.
-                    let _ = converse(&shared, stream).await;
-                    drop(slot);
-                });
-            }
-            // Most likely out of file descriptors; try again a little later.
-            Err(error) => {
-                tracing::warn!(%error, "accepting a connection failed");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
-    }
-}
-
-async fn converse<C: Cluster>(shared: &Shared<C>, mut stream: TcpStream) -> std::io::Result<()> {
-    loop {
-        let read = async {
-            let mut question = vec![0; usize::from(stream.read_u16().await?)];
-            stream.read_exact(&mut question).await?;
-            Ok::<_, std::io::Error>(question)
-        };
-        let question = tokio::time::timeout(IDLE, read).await??;
-        let Some((first, limit)) = shared.start(&question, false) else { return Ok(()) };
-        let response = match first {
-            First::Done(response) => response,
-            First::Forward { response, question } => shared.finish(response, question).await,
-        };
-        let Some(bytes) = encode(&response, limit) else { return Ok(()) };
-        let length = u16::try_from(bytes.len()).map_err(std::io::Error::other)?;
-        tokio::time::timeout(IDLE, stream.write_all(&[&length.to_be_bytes()[..], &bytes].concat())).await??;
-    }
-}
-
-impl<C: Cluster> Shared<C> {
     /// Parses a query and answers it as far as possible without a resolver. `None` for messages that get no response.
-    fn start(&self, bytes: &[u8], udp: bool) -> Option<(First, u16)> {
+    pub(crate) fn start(&self, bytes: &[u8], udp: bool) -> Option<(First, u16)> {
         let request = match Message::from_vec(bytes) {
             Ok(request) => request,
             Err(_) => {
@@ -258,7 +142,7 @@ impl<C: Cluster> Shared<C> {
         }
     }
 
-    async fn finish(&self, mut response: Message, question: Question) -> Message {
+    pub(crate) async fn finish(&self, mut response: Message, question: Question) -> Message {
         match self.forwarder.resolve(question).await {
             Ok(answer) => {
                 // The name is spelled as in this client's query, even if the response was requested by another.
@@ -291,7 +175,7 @@ fn is_transfer(kind: RecordType) -> bool {
 }
 
 /// Turns a query into the response `SERVFAIL`.
-fn failure(mut response: Message) -> Message {
+pub(crate) fn failure(mut response: Message) -> Message {
     response.metadata.response_code = ResponseCode::ServFail;
     response.answers.clear();
     response.authorities.clear();
@@ -301,7 +185,7 @@ fn failure(mut response: Message) -> Message {
 
 /// Encodes a response. If it is too large, it loses its optional parts first and then its last records, and is marked
 /// as truncated so that clients retry over TCP. Some never do (musl before 1.2.4) and use the records that are there.
-fn encode(response: &Message, limit: u16) -> Option<Vec<u8>> {
+pub(crate) fn encode(response: &Message, limit: u16) -> Option<Vec<u8>> {
     metrics::answered(response.metadata.response_code);
     let fitting = |message: &Message| message.to_vec().ok().filter(|bytes| bytes.len() <= usize::from(limit));
     if let Some(whole) = fitting(response) {

@@ -1,4 +1,4 @@
-//! The fields of Services and EndpointSlices that DNS needs.
+//! The fields of Services, EndpointSlices and Pods that DNS needs.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -98,6 +98,28 @@ impl Endpoint {
         if self.hostname.is_empty() { address.to_string().replace(['.', ':'], "-") } else { self.hostname.clone() }
     }
 }
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Pod {
+    metadata: Metadata,
+    status: PodStatus,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct PodStatus {
+    #[serde(rename = "podIPs")]
+    pod_ips: Vec<k8s_openapi::api::core::v1::PodIP>,
+}
+
+impl Pod {
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.status.pod_ips.iter().map(|address| address.ip.as_str())
+    }
+}
+
+client::cached!(Pod, "", "v1", "pods", at metadata);
 
 client::cached!(Service, "", "v1", "services", at metadata);
 

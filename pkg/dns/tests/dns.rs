@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use component_base::Shutdown;
 use dns::forward::Forwarder;
+use dns::listener::Listener;
 use dns::server::Server;
 use dns::types::{EndpointSlice, Service};
 use dns::zone::{Answer, Cluster, Zone};
@@ -218,11 +218,10 @@ async fn upstream(delay: Duration) -> (SocketAddr, Arc<AtomicUsize>) {
     (address, asked)
 }
 
-async fn serve(forwarder: Forwarder) -> (SocketAddr, Shutdown) {
-    let server = Server::bind(zone(), cluster(), forwarder, vec!["127.0.0.1:0".parse().unwrap()]).await.unwrap();
-    let (address, shutdown) = (server.addresses()[0], Shutdown::new());
-    tokio::spawn(server.run(shutdown.clone()));
-    (address, shutdown)
+fn serve(forwarder: Forwarder) -> (SocketAddr, Listener) {
+    let server = Arc::new(Server::new(zone(), cluster(), forwarder));
+    let listener = Listener::open(&server, "127.0.0.1:0".parse().unwrap(), Arc::new(|_| true)).unwrap();
+    (listener.address(), listener)
 }
 
 fn question(name: &str, kind: RecordType, payload: Option<u16>) -> Message {
@@ -282,11 +281,10 @@ async fn resolvers_with_habits_are_made_do_with() {
     });
     let (refuses, knows_no_edns, has_no_tcp) = (refuses.await, knows_no_edns.await, has_no_tcp.await);
     for (resolvers, truncated) in [(vec![refuses, knows_no_edns], false), (vec![has_no_tcp], true)] {
-        let (server, shutdown) = serve(Forwarder::to(&resolvers)).await;
+        let (server, _listener) = serve(Forwarder::to(&resolvers));
         let answer = ask(server, &question("www.example.org", RecordType::A, None)).await;
         let got = (answer.metadata.response_code, answer.answers.len(), answer.metadata.truncation);
         assert_eq!(got, (ResponseCode::NoError, 1, truncated));
-        shutdown.trigger();
     }
 }
 
@@ -309,7 +307,7 @@ async fn ask_tcp(server: SocketAddr, message: &Message) -> Message {
 
 #[tokio::test]
 async fn the_wire() {
-    let (server, shutdown) = serve(Forwarder::to(&[])).await;
+    let (server, _listener) = serve(Forwarder::to(&[]));
     let answer = ask(server, &question("web.ns.svc.cluster.local", RecordType::A, None)).await;
     assert_eq!((answer.metadata.id, answer.metadata.response_code), (4711, ResponseCode::NoError));
     assert!(answer.metadata.authoritative && answer.metadata.recursion_available && answer.edns.is_none());
@@ -339,13 +337,12 @@ async fn the_wire() {
 
     let nonsense = ask_bytes(server, &[0x12, 0x34, 0, 0, 0, 9, 9]).await;
     assert_eq!((&nonsense[..2], nonsense[3] & 15), (&[0x12, 0x34][..], 1), "FORMERR");
-    shutdown.trigger();
 }
 
 #[tokio::test]
 async fn other_names_are_asked_once_and_remembered() {
     let (resolver, asked) = upstream(Duration::from_millis(50)).await;
-    let (server, shutdown) = serve(Forwarder::to(&[resolver])).await;
+    let (server, _listener) = serve(Forwarder::to(&[resolver]));
     let same = question("www.example.org", RecordType::A, None);
     let answers = futures::future::join_all((0..20).map(|_| ask(server, &same))).await;
     assert!(answers.iter().all(|a| a.answers.len() == 1 && a.answers[0].name == same.queries[0].name));
@@ -355,14 +352,13 @@ async fn other_names_are_asked_once_and_remembered() {
     assert_eq!(asked.load(Ordering::SeqCst), 1, "remembered");
     let alias = ask(server, &question("outside.ns.svc.cluster.local", RecordType::A, None)).await;
     assert_eq!(alias.answers.len(), 2, "an alias that leads outside is followed");
-    shutdown.trigger();
 }
 
 /// Two of our servers, each with the other as its resolver: the query ends after a bounded number of messages.
 #[tokio::test]
 async fn a_loop_ends() {
     let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (server, shutdown) = serve(Forwarder::to(&[relay.local_addr().unwrap()])).await;
+    let (server, _listener) = serve(Forwarder::to(&[relay.local_addr().unwrap()]));
     let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     tokio::spawn(async move {
@@ -379,5 +375,4 @@ async fn a_loop_ends() {
     let size = tokio::time::timeout(Duration::from_secs(10), socket.recv(&mut buffer)).await.unwrap().unwrap();
     assert_eq!(Message::from_vec(&buffer[..size]).unwrap().metadata.response_code, ResponseCode::ServFail);
     assert!(asked.load(Ordering::SeqCst) <= 2, "one a try");
-    shutdown.trigger();
 }

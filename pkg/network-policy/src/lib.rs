@@ -20,7 +20,7 @@ mod table;
 mod tests;
 mod types;
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use client::Informers;
@@ -37,8 +37,8 @@ pub struct Config {
     /// Reads policies, and pods and namespaces while there are policies.
     pub informers: Informers,
     pub node_name: String,
-    /// The addresses of the cluster's DNS server, if this node runs it.
-    pub dns: Vec<IpAddr>,
+    /// The addresses of the cluster's DNS server with the port behind port 53, if this node runs it.
+    pub dns: Vec<SocketAddr>,
     /// A file for the policies, so that they apply after a reboot without a server.
     pub file: PathBuf,
     pub gate: Gate,

@@ -20,11 +20,10 @@ pub struct Saved {
     pub pods: Vec<Pod>,
 }
 
-/// Writes the file atomically.
-pub fn write(path: &Path, saved: &Saved) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    std::fs::write(&temporary, serde_json::to_vec(saved)?)?;
-    std::fs::rename(&temporary, path)
+/// Writes the file so that a power cut leaves the old or the new contents.
+pub async fn write(path: &Path, saved: &Saved) -> io::Result<()> {
+    let (path, bytes) = (path.to_owned(), serde_json::to_vec(saved)?);
+    tokio::task::spawn_blocking(move || pki::write_private(&path, &bytes)).await?.map_err(io::Error::other)
 }
 
 /// Returns nothing if there is no readable file: then no policy was known.

@@ -4,7 +4,7 @@
 //! needs new sets looks at all pods.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use families::Family;
@@ -26,8 +26,8 @@ pub struct State {
 
 impl State {
     /// `dns` has the addresses of the cluster's DNS server, if this node runs it.
-    pub fn new(families: &[Family], node: &str, dns: &[IpAddr]) -> Self {
-        let table = |family: &Family| Table::new(*family, dns.iter().copied().find(|dns| family.includes(*dns)));
+    pub fn new(families: &[Family], node: &str, dns: &[SocketAddr]) -> Self {
+        let table = |family: &Family| Table::new(*family, dns.iter().copied().find(|dns| family.includes(dns.ip())));
         let mut state = Self {
             node: node.to_owned(),
             announcements: 0,
@@ -178,7 +178,7 @@ impl State {
 const DNS_UID: &str = "coracle-dns";
 
 /// Policies that allow DNS name the pods of kube-dns. Here each node runs the server, so a made-up pod represents it.
-fn dns_pod(addresses: &[IpAddr]) -> Pod {
+fn dns_pod(addresses: &[SocketAddr]) -> Pod {
     let port = |name: &str, protocol: &str| crate::types::ContainerPort {
         name: name.to_owned(),
         protocol: protocol.to_owned(),
@@ -188,6 +188,6 @@ fn dns_pod(addresses: &[IpAddr]) -> Pod {
     pod.metadata.namespace = "kube-system".to_owned();
     pod.metadata.labels.insert("k8s-app".to_owned(), "kube-dns".to_owned());
     pod.spec.containers.push(crate::types::Container { ports: vec![port("dns", "UDP"), port("dns-tcp", "TCP")] });
-    pod.status.pod_ips.extend(addresses.iter().map(|ip| crate::types::PodIp { ip: *ip }));
+    pod.status.pod_ips.extend(addresses.iter().map(|address| crate::types::PodIp { ip: address.ip() }));
     pod
 }

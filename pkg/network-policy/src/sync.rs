@@ -24,7 +24,8 @@ const COALESCE: Duration = Duration::from_millis(20);
 /// Time for the first complete lists. After that, the known policies apply to the known pods.
 const PATIENCE: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
-/// Minimum interval between two writes of the file.
+/// Minimum interval between two writes of the file: after a change of policies, and of their peers.
+const SAVE_POLICY_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
@@ -36,6 +37,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let mut cluster_policies = ClusterPolicies::new(&config.informers);
     let mut peers: Option<Peers> = None;
     let mut enforcer = Enforcer::new(&config);
+    let tables = nft::Watch::open(config.families.iter().copied().map(table::name))?;
     let mut patience = Instant::now() + PATIENCE;
     let mut due = Some(patience);
     loop {
@@ -46,6 +48,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             Some(change) = policies.changes.next() => enforcer.change_policy(&change, &policies.informer.store()),
             all = cluster_policies.next() => enforcer.learn_cluster_policies(all),
             event = Peers::next(&mut peers) => if let Some(peers) = &peers { enforcer.change_peers(&event, peers) },
+            () = tables.removed() => enforcer.state.forget_applied(),
             () = config.gate.changed() => {
                 enforcer.announce();
                 delay = Duration::ZERO;
@@ -57,7 +60,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
                     true => enforcer.apply().await,
                     false => Some(patience),
                 };
-                let next_save = enforcer.save(&policies, peers.as_ref());
+                let next_save = enforcer.save(&policies, peers.as_ref()).await;
                 due = next_attempt.into_iter().chain(next_save).min();
                 continue;
             }
@@ -85,6 +88,7 @@ struct Enforcer {
     restored: BTreeSet<String>,
     file: PathBuf,
     must_save: bool,
+    save_interval: Duration,
     saved_at: Option<Instant>,
 }
 
@@ -110,6 +114,7 @@ impl Enforcer {
             restored,
             file,
             must_save: false,
+            save_interval: SAVE_INTERVAL,
             saved_at: None,
         };
         enforcer.learn_cluster_policies(cluster_policies);
@@ -129,6 +134,7 @@ impl Enforcer {
     /// Uses the newest version of the object, which can be newer than the change.
     fn change_policy(&mut self, change: &Change<NetworkPolicy>, store: &Store<NetworkPolicy>) {
         self.must_save = true;
+        self.save_interval = SAVE_POLICY_INTERVAL;
         match store.get_key(&change.key) {
             Some(policy) => set_policy(&mut self.state, &policy),
             None => self.state.set_policy(&change.key.namespace, &change.key.name, None),
@@ -137,6 +143,7 @@ impl Enforcer {
 
     fn learn_cluster_policies(&mut self, all: Vec<ClusterNetworkPolicy>) {
         self.must_save = true;
+        self.save_interval = SAVE_POLICY_INTERVAL;
         let read = all.iter().filter_map(|policy| {
             let read = ClusterPolicy::read(policy);
             read.map_err(|error| {
@@ -199,7 +206,9 @@ impl Enforcer {
             && let Err(error) = nft::apply(&script).await
         {
             let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
-            tracing::error!(%error, cause, "cannot update the rules of network policies on this node; retrying");
+            if client::should_log("rules of network policies") {
+                tracing::error!(%error, cause, "cannot update the rules of network policies on this node; retrying");
+            }
             self.state.forget_applied();
             return Some(Instant::now() + RETRY);
         }
@@ -209,14 +218,15 @@ impl Enforcer {
 
     /// Saves the policies and their peers, at most every few seconds. Returns the time of the next attempt if something is
     /// left to save.
-    fn save(&mut self, policies: &Followed<NetworkPolicy>, peers: Option<&Peers>) -> Option<Instant> {
+    async fn save(&mut self, policies: &Followed<NetworkPolicy>, peers: Option<&Peers>) -> Option<Instant> {
         let is_known = self.has_policies && peers.is_none_or(|peers| peers.is_known);
         if !self.must_save || !is_known {
             return None;
         }
-        if let Some(at) = self.saved_at.filter(|at| at.elapsed() < SAVE_INTERVAL) {
-            return Some(at + SAVE_INTERVAL);
+        if let Some(at) = self.saved_at.filter(|at| at.elapsed() < self.save_interval) {
+            return Some(at + self.save_interval);
         }
+        self.save_interval = SAVE_INTERVAL;
         let peer_uids = self.state.peers();
         let is_peer = |pod: &Arc<Pod>| peer_uids.contains(pod.metadata.uid.as_str());
         let saved = Saved {
@@ -227,8 +237,9 @@ impl Enforcer {
                 .map(|p| p.pods.informer.store().list().iter().filter(|p| is_peer(p)).map(|p| Pod::clone(p)).collect())
                 .unwrap_or_default(),
         };
-        match saved::write(&self.file, &saved) {
+        match saved::write(&self.file, &saved).await {
             Ok(()) => self.must_save = false,
+            Err(_) if !client::should_log(&self.file) => {}
             Err(error) => tracing::warn!(%error, file = %self.file.display(), "cannot save the network policies"),
         }
         let now = Instant::now();

@@ -4,7 +4,7 @@
 //! connection: one for the policies of the sender, one for those of the receiver. `accept` ends only the current one.
 
 use std::collections::{HashMap, HashSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use families::Family;
 
@@ -22,7 +22,7 @@ const LINK_MESSAGES: &str = "
 pub struct Table {
     pub family: Family,
     /// The address of the cluster's DNS server, if this node runs it.
-    dns: Option<IpAddr>,
+    dns: Option<SocketAddr>,
     compiler: Compiler,
     compiled: Compiled,
     /// The elements that each address has in the sets.
@@ -34,7 +34,7 @@ pub struct Table {
 }
 
 impl Table {
-    pub fn new(family: Family, dns: Option<IpAddr>) -> Self {
+    pub fn new(family: Family, dns: Option<SocketAddr>) -> Self {
         Self {
             family,
             dns,
@@ -92,9 +92,10 @@ pub fn name(family: Family) -> String {
 
 /// The fixed part of a table. A pod can always reach itself, and every connection between a pod and its own node is allowed,
 /// except to `dns`: that server stands for a pod, although each node runs it.
-fn base(family: Family, dns: Option<IpAddr>) -> String {
+fn base(family: Family, dns: Option<SocketAddr>) -> String {
     let (table, ip, address) = (name(family), nft::prefix(family), nft::address_type(family));
-    let dns = dns.map(|dns| format!("        {ip} daddr {dns} {ip} saddr vmap @from-pods\n")).unwrap_or_default();
+    let judged = dns.map(|dns| format!("\n        ct original {ip} daddr {} accept", dns.ip())).unwrap_or_default();
+    let dns = dns.map(|dns| dns_chains(ip, dns)).unwrap_or_default();
     let link = match family {
         Family::V4 => "",
         Family::V6 => LINK_MESSAGES,
@@ -106,7 +107,7 @@ fn base(family: Family, dns: Option<IpAddr>) -> String {
     set itself {{ type {address} . {address}; }}
     chain egress {{
         type filter hook forward priority -100; policy accept;
-        ct state established,related accept{link}
+        ct state established,related accept{link}{judged}
         {ip} saddr . {ip} daddr @itself accept
         {ip} saddr vmap @from-pods
     }}
@@ -116,11 +117,27 @@ fn base(family: Family, dns: Option<IpAddr>) -> String {
         {ip} saddr . {ip} daddr @itself accept
         {ip} daddr vmap @to-pods
     }}
-    chain egress-to-node {{
+{dns}}}
+"
+    )
+}
+
+/// Judges queries before their translation, so that it does not matter which node answers them. The server's own port is
+/// no way around that.
+fn dns_chains(ip: &str, dns: SocketAddr) -> String {
+    let (address, port) = (dns.ip(), dns.port());
+    format!(
+        r"    chain egress-to-dns {{
+        type filter hook prerouting priority -120; policy accept;
+        ct state established,related accept
+        {ip} daddr {address} {ip} saddr vmap @from-pods
+    }}
+    chain egress-to-dns-port {{
         type filter hook input priority -100; policy accept;
-        ct state established,related accept{link}
-{dns}    }}
-}}
+        ct state established,related accept
+        ct original {ip} daddr {address} accept
+        meta l4proto {{ tcp, udp }} th dport {port} {ip} saddr vmap @from-pods
+    }}
 "
     )
 }

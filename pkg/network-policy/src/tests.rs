@@ -369,7 +369,7 @@ proptest! {
 
 #[test]
 fn a_new_pod_changes_elements_and_no_rules() {
-    let mut state = State::new(&[Family::V4], NODE, &[DNS.parse().expect("an address")]);
+    let mut state = State::new(&[Family::V4], NODE, &[format!("{DNS}:10053").parse().expect("an address")]);
     let mut world = World::default();
     let policy = json!({
         "metadata": {"name": "n0", "namespace": "one"},

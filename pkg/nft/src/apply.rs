@@ -19,6 +19,8 @@ pub enum Error {
     Refused(String),
     #[error("nft did not answer within {} s", LIMIT.as_secs())]
     Slow,
+    #[error("cannot watch the kernel's nftables: {0}")]
+    Watch(std::io::Error),
 }
 
 /// Applies a script atomically.

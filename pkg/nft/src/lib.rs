@@ -5,7 +5,9 @@
 mod apply;
 mod contents;
 mod family;
+mod watch;
 
 pub use apply::{Error, apply, remove};
 pub use contents::Contents;
 pub use family::{address_type, prefix};
+pub use watch::Watch;

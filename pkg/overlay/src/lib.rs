@@ -129,6 +129,8 @@ pub enum Error {
     DeviceTaken,
     #[error("writing this node's annotations failed: {0}")]
     Announce(#[from] kube::Error),
+    #[error("no server answered the write of this node's annotations")]
+    NoAnswer,
     #[error("{} of {tried} changes failed, the first: {first}", failed)]
     Incomplete { failed: usize, tried: usize, first: netlink::Error },
     #[error("the kernel stopped sending events")]

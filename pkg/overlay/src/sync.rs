@@ -21,7 +21,9 @@ const COALESCE: Duration = Duration::from_millis(20);
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The first and the longest delay after a failure.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(8);
+/// The time for a write of the annotations. Routes must not wait long for a server.
+const ANNOUNCE_LIMIT: Duration = Duration::from_secs(5);
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let nodes = config.informers.get::<Node>(Scope::all());
@@ -94,7 +96,9 @@ impl Overlay {
             }
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
-                tracing::error!(%error, cause, "pods of other nodes may be unreachable; retrying");
+                if client::should_log(error.to_string()) {
+                    tracing::error!(%error, cause, "pods of other nodes may be unreachable; retrying");
+                }
                 let wait = self.retry;
                 self.retry = (self.retry * 2).min(RETRY_MAX);
                 Some(wait)
@@ -117,7 +121,7 @@ impl Overlay {
             }
         }
         self.tell(&own, problems);
-        self.announce(&own, ends).await?;
+        tokio::time::timeout(ANNOUNCE_LIMIT, self.announce(&own, ends)).await.map_err(|_| Error::NoAnswer)??;
         outcome
     }
 

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use families::Family;
+use families::{Family, HasFamily as _};
 use tokio::process::Command;
 
 use crate::model::{PortRules, Protocol};
@@ -39,9 +39,18 @@ enum Kind {
     UntranslatedNodePort {
         port: u16,
     },
+    /// Connections to this endpoint that it has not answered.
+    Unanswered {
+        endpoint: IpAddr,
+    },
 }
 
 impl Stale {
+    /// TCP connections that wait for an endpoint on a dead machine. Without its entry, the next SYN goes to another one.
+    pub fn unanswered(endpoint: IpAddr) -> Self {
+        Self { family: endpoint.family(), protocol: Protocol::Tcp, kind: Kind::Unanswered { endpoint } }
+    }
+
     fn arguments(&self) -> String {
         let family = match self.family {
             Family::V4 => "",
@@ -52,6 +61,7 @@ impl Stale {
             Kind::NodePort { port, endpoint } => format!("--orig-port-dst {port} --dst-nat {endpoint}"),
             Kind::Untranslated { address, port } => format!("--orig-dst {address} --orig-port-dst {port}"),
             Kind::UntranslatedNodePort { port } => format!("--orig-port-dst {port}"),
+            Kind::Unanswered { endpoint } => format!("--state SYN_SENT --dst-nat {endpoint}"),
         };
         format!("-D {family}-p {} {which}", self.protocol.as_str())
     }
@@ -102,7 +112,7 @@ pub async fn clear(stale: &BTreeSet<Stale>) {
         if let Err(error) = command.status().await
             && !MISSING.swap(true, Ordering::Relaxed)
         {
-            tracing::warn!(%error, "UDP and SCTP clients of removed endpoints must wait for a timeout; install the conntrack package to avoid that");
+            tracing::warn!(%error, "some clients of removed endpoints must wait for a timeout; install the conntrack package to avoid that");
         }
     }
 }

@@ -49,6 +49,7 @@ struct State {
     ready: bool,
     serving_terminating: bool,
     local: bool,
+    reachable: bool,
     node: Hint,
     zone: Hint,
 }
@@ -73,12 +74,13 @@ impl Hint {
 
 impl State {
     /// An endpoint may be in two slices for a moment: the better state counts.
-    fn merge(&mut self, endpoint: &Endpoint, node: &ThisNode) {
+    fn merge(&mut self, endpoint: &Endpoint, address: IpAddr, node: &ThisNode) {
         let conditions = &endpoint.conditions;
         let ready = conditions.ready.unwrap_or(true);
         self.ready |= ready;
         self.serving_terminating |= conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false);
         self.local |= !node.name.is_empty() && endpoint.node_name == node.name;
+        self.reachable |= !node.unreachable.includes(&endpoint.node_name, address);
         self.node.merge(Hint::new(&endpoint.hints.for_nodes, &node.name));
         self.zone.merge(Hint::new(&endpoint.hints.for_zones, &node.zone));
     }
@@ -86,6 +88,7 @@ impl State {
 
 /// The endpoints of a port in one address family, in the cluster and on this node: the ready ones or, if there are none,
 /// those that still serve while terminating. Each list falls back separately. Hints narrow down only the first list.
+/// Endpoints on unreachable machines count only if no other one serves.
 pub fn choose(
     family: Family,
     slices: &[Arc<EndpointSlice>],
@@ -99,10 +102,13 @@ pub fn choose(
             slice.ports.iter().filter(|p| p.name == port_name && Protocol::parse(&p.protocol) == Some(protocol));
         for port in ports.filter_map(|p| p.port) {
             for endpoint in &slice.endpoints {
-                let Some(address) = endpoint.addresses.first().and_then(|text| text.parse().ok()) else { continue };
-                states.entry(Target { address, port }).or_default().merge(endpoint, node);
+                let Some(address) = endpoint.address() else { continue };
+                states.entry(Target { address, port }).or_default().merge(endpoint, address, node);
             }
         }
+    }
+    if states.values().any(|state| state.reachable && (state.ready || state.serving_terminating)) {
+        states.retain(|_, state| state.reachable);
     }
     let usable = |ready: &dyn Fn(&State) -> bool, terminating: &dyn Fn(&State) -> bool| {
         let pick = |good: &dyn Fn(&State) -> bool| {

@@ -2,7 +2,7 @@
 //! endpoints by our tables, one for each address family.
 //!
 //! Rules are values: the proxy computes the rules of each Service, compares them with those in the kernel, and applies
-//! only the difference, in one atomic transaction. After a failure it recreates the tables.
+//! only the difference, in one atomic transaction. After a failure, or if somebody removes them, it recreates the tables.
 //!
 //! It must not know where endpoints come from, nor the container runtime. Start reading at [`sync`], then [`rules`]
 //! (pure: Services and endpoints → rules) and [`ruleset`], the nftables tables.
@@ -28,8 +28,13 @@ use client::Informers;
 use component_base::Shutdown;
 use families::PerFamily;
 use ipnet::IpNet;
+use reachability::Peers;
+use tokio::sync::watch;
 
 pub use nft::Error;
+
+/// The Node condition that is `True` while the proxy cannot apply its rules.
+pub const CONDITION: &str = "ServiceProxyUnavailable";
 
 /// The settings of a node's proxy.
 #[derive(Clone)]
@@ -42,9 +47,14 @@ pub struct Config {
     pub cluster_cidr: PerFamily<IpNet>,
     /// Service addresses that a process on this node serves itself (those of the cluster DNS).
     pub own_addresses: BTreeSet<IpAddr>,
+    /// Says which machines to avoid.
+    pub peers: Peers,
+    /// Receives whether the rules are in force, or why not.
+    pub health: watch::Sender<Option<Result<(), String>>>,
 }
 
 /// Keeps the node's rules in sync with the cluster's Services until `shutdown`.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    sync::run(config, shutdown).await
+    let health = config.health.clone();
+    sync::run(config, shutdown).await.inspect_err(|error| drop(health.send_replace(Some(Err(error.to_string())))))
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use families::Family;
+use reachability::Unreachable;
 
 use crate::types::Node;
 
@@ -15,6 +16,8 @@ pub struct ThisNode {
     pub zone: String,
     pub internal_ips: Vec<IpAddr>,
     pub external_ips: Vec<IpAddr>,
+    /// The machines that it cannot reach.
+    pub unreachable: Unreachable,
 }
 
 impl ThisNode {
@@ -29,6 +32,7 @@ impl ThisNode {
             zone: node.and_then(|node| node.metadata.labels.get(ZONE)).cloned().unwrap_or_default(),
             internal_ips: addresses("InternalIP"),
             external_ips: addresses("ExternalIP"),
+            unreachable: Unreachable::default(),
         }
     }
 

@@ -8,6 +8,7 @@ use client::{Change, Index, ObjectKey, Scope, Store};
 use component_base::Shutdown;
 use families::Family;
 use nft::Error;
+use reachability::Unreachable;
 use tokio::time::Instant;
 
 use crate::Config;
@@ -26,7 +27,9 @@ const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The first and the longest delay after a failed transaction.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(8);
+/// The number of lost endpoints whose waiting connections get another one. Each costs a process.
+const UNANSWERED_MAX: usize = 256;
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let services = config.informers.get::<Service>(Scope::all());
@@ -51,7 +54,10 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
         slice.service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
     });
     let node = ThisNode::new(&config.node_name, nodes.store().get("", &config.node_name).as_deref());
+    let mut unreachable = config.peers.subscribe();
+    let tables = nft::Watch::open(config.cluster_cidr.families().map(ruleset::table))?;
     let mut proxy = Proxy::new(config, node, services.store(), by_service);
+    proxy.on_peers(&slices.store());
     let mut due = Instant::now();
     loop {
         let change = tokio::select! {
@@ -59,6 +65,12 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             Some(change) = service_changes.next() => Some(vec![change.key]),
             Some(change) = slice_changes.next() => Some(services_of(&change)),
             Some(change) = node_changes.next() => Some(proxy.on_node(change.new.as_deref())),
+            Ok(()) = unreachable.changed() => Some(proxy.on_peers(&slices.store())),
+            () = tables.removed(), if proxy.tables.iter().all(Table::is_applied) => {
+                tracing::warn!("another program removed the rules of Services; restoring them");
+                proxy.tables.iter_mut().for_each(Table::forget_applied);
+                Some(Vec::new())
+            }
             () = tokio::time::sleep_until(due), if proxy.is_dirty() => None,
         };
         match change {
@@ -99,6 +111,7 @@ struct Proxy {
     /// One for each address family of the cluster.
     tables: Vec<Table>,
     stale: BTreeSet<Stale>,
+    unanswered: BTreeSet<Stale>,
     health: HealthPorts,
     /// The ports to serve, each with its Service and the number of endpoints on this node.
     health_ports: BTreeMap<u16, (ObjectKey, usize)>,
@@ -117,6 +130,7 @@ impl Proxy {
             dirty,
             tables,
             stale: BTreeSet::new(),
+            unanswered: BTreeSet::new(),
             health: HealthPorts::default(),
             health_ports: BTreeMap::new(),
             retry: RETRY_MIN,
@@ -129,12 +143,38 @@ impl Proxy {
 
     /// Returns the Services that a change of this node affects: all, if its zone or its addresses changed.
     fn on_node(&mut self, node: Option<&Node>) -> Vec<ObjectKey> {
-        let node = ThisNode::new(&self.config.node_name, node);
+        let node =
+            ThisNode { unreachable: self.node.unreachable.clone(), ..ThisNode::new(&self.config.node_name, node) };
         if node == self.node {
             return Vec::new();
         }
         self.node = node;
         self.services.list().iter().map(|service| ObjectKey::of(service.as_ref())).collect()
+    }
+
+    /// Returns the Services with endpoints on machines that were lost or have returned.
+    fn on_peers(&mut self, slices: &Store<EndpointSlice>) -> Vec<ObjectKey> {
+        let before: Unreachable = std::mem::replace(&mut self.node.unreachable, self.config.peers.unreachable());
+        let mut affected = Vec::new();
+        for slice in slices.list() {
+            for endpoint in &slice.endpoints {
+                let Some(address) = endpoint.address() else { continue };
+                let is_lost = self.node.unreachable.includes(&endpoint.node_name, address);
+                if is_lost == before.includes(&endpoint.node_name, address) {
+                    continue;
+                }
+                affected.extend(slice.service().map(|name| ObjectKey::new(&slice.metadata.namespace, name)));
+                if is_lost && self.unanswered.len() < UNANSWERED_MAX {
+                    self.unanswered.insert(Stale::unanswered(address));
+                }
+            }
+        }
+        affected
+    }
+
+    /// Returns whether the outcome differs from the last one.
+    fn report(&self, outcome: Result<(), String>) -> bool {
+        self.config.health.send_if_modified(|health| health.replace(outcome) != *health)
     }
 
     /// Runs one transaction; returns the delay before the next.
@@ -147,15 +187,22 @@ impl Proxy {
         if !script.is_empty() {
             if let Err(error) = nft::apply(&script).await {
                 let text = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
-                tracing::error!(%error, cause = text, "cannot update the rules of Services on this node; retrying");
+                if self.report(Err(error.to_string())) {
+                    tracing::error!(%error, cause = text, "cannot update the rules of Services on this node; retrying");
+                }
                 metrics::FAILURES.inc();
                 self.tables.iter_mut().for_each(Table::forget_applied);
                 self.retry = (self.retry * 2).min(RETRY_MAX);
                 return self.retry;
             }
             self.retry = RETRY_MIN;
+            self.report(Ok(()));
             metrics::SYNC_SECONDS.observe(started.elapsed().as_secs_f64());
             tracing::debug!(changed, bytes = script.len(), elapsed = ?started.elapsed(), "synced rules");
+        }
+        if !self.unanswered.is_empty() {
+            let unanswered = std::mem::take(&mut self.unanswered);
+            tokio::spawn(async move { conntrack::clear(&unanswered).await });
         }
         conntrack::clear(&std::mem::take(&mut self.stale)).await;
         self.health.update(&self.health_ports, shutdown);

@@ -1,6 +1,7 @@
 //! The fields of Services, EndpointSlices and Nodes that the proxy reads.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::Deserialize;
 
@@ -107,6 +108,13 @@ pub struct Endpoint {
     pub conditions: Conditions,
     pub node_name: String,
     pub hints: Hints,
+}
+
+impl Endpoint {
+    /// Only the first address has a meaning.
+    pub fn address(&self) -> Option<IpAddr> {
+        self.addresses.first()?.parse().ok()
+    }
 }
 
 /// The nodes and zones whose traffic an endpoint is meant for.

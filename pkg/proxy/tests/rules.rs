@@ -84,6 +84,22 @@ fn chain(ruleset: &Ruleset, kind: &str) -> Option<String> {
 }
 
 #[test]
+fn endpoints_on_unreachable_machines_are_the_last_resort() {
+    let unreachable = reachability::Unreachable::new(["dead".to_owned()], ["172.21.0.9".parse().unwrap()]);
+    let node = ThisNode { unreachable, ..here() };
+    for (endpoints, expected) in [
+        (["10.42.0.1@dead", "10.42.0.2@there"], "10.42.0.2"),
+        (["10.42.0.1@dead", "10.42.0.2@there~"], "10.42.0.2"),
+        (["10.42.0.1@dead", "10.42.0.2@there!"], "10.42.0.1"),
+        (["172.21.0.8@", "172.21.0.9@"], "172.21.0.8"),
+    ] {
+        let ports = compute_ports(Family::V4, &service(json!({})), &[slice(&endpoints)], &node, &BTreeSet::new());
+        let chosen: Vec<String> = ports[0].cluster.iter().map(|target| target.address.to_string()).collect();
+        assert_eq!(chosen, [expected], "{endpoints:?}");
+    }
+}
+
+#[test]
 fn endpoints_are_chosen_by_state_and_place() {
     let addresses = |endpoints: &[&str]| {
         let port = &ports(json!({}), endpoints)[0];

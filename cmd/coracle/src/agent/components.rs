@@ -1,8 +1,9 @@
 //! The node's components: pod network, kubelet, service proxy and DNS.
 
-use client::Client;
+use client::{Client, Informers};
 use component_base::Shutdown;
 
+use crate::agent::conditions::Conditions;
 use crate::agent::node::{CheckedNode, KubeletTls, LocalNode};
 use crate::agent::{kubelet, network, services};
 
@@ -22,14 +23,14 @@ pub fn start(
     tls: &KubeletTls,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
-    network::start_pods(node, &checked.cni, &clients.kubelet, shutdown)?;
+    let own_node = Informers::new(clients.kubelet.clone(), shutdown.clone());
+    network::start_pods(node, &checked.cni, own_node.clone(), shutdown)?;
     let policies = services::start_policies(node, clients.policies, shutdown);
     kubelet::start(checked, node, clients.kubelet, policies, tls, shutdown)?;
-    if !node.is_disabled("proxy") {
-        services::start_proxy(node, clients.proxy, shutdown);
-    }
-    if !node.is_disabled("dns") {
-        services::start_dns(node, clients.dns, shutdown);
-    }
+    let conditions = Conditions::new(own_node, &node.name, shutdown);
+    let informers = node.saved_informers("proxy", clients.proxy, shutdown);
+    services::start_peer_checks(node, informers.clone(), shutdown);
+    services::start_proxy(node, informers.clone(), &conditions, shutdown);
+    services::start_dns(node, clients.dns, informers, &conditions, shutdown);
     Ok(())
 }

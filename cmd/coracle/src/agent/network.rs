@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use client::{Client, Informers, Recorder, Scope};
+use client::{Informers, Recorder, Scope, Subscription};
 use component_base::Shutdown;
 use component_base::task::{supervise, supervise_to_end};
 use families::PerFamily;
@@ -14,7 +14,7 @@ use crate::agent::node::{CniFolders, LocalNode};
 
 /// Configures the pod network as soon as the node has its pod CIDRs, and maintains the routes to other nodes' pods.
 /// These are two tasks, so that a node that cannot reach others still runs pods.
-pub fn start_pods(node: &LocalNode, cni: &CniFolders, client: &Client, shutdown: &Shutdown) -> anyhow::Result<()> {
+pub fn start_pods(node: &LocalNode, cni: &CniFolders, informers: Informers, shutdown: &Shutdown) -> anyhow::Result<()> {
     let options = &node.options;
     if options.flannel_backend() == "none" {
         return Ok(());
@@ -34,9 +34,9 @@ pub fn start_pods(node: &LocalNode, cni: &CniFolders, client: &Client, shutdown:
         backend,
         uplink: uplink.clone(),
     };
-    let informers = Informers::new(client.clone(), shutdown.clone());
+    let client = informers.client();
     let config = overlay::Config {
-        informers: informers.clone(),
+        informers: node.saved_informers("overlay", client.clone(), shutdown),
         client: client.clone(),
         recorder: Recorder::new(client.clone(), "coracle-overlay", &node.name, shutdown),
         node_name: node.name.clone(),
@@ -67,21 +67,27 @@ impl PodNetwork {
         let mut changes = informers.get::<Node>(Scope::object("", &self.node_name)).subscribe();
         // After a reboot, pods can start before any server answers.
         let mut current = self.saved_cidrs();
-        if let Some(cidrs) = &current {
-            self.configure(cidrs).await?;
-        }
-        while let Some(change) = changes.next().await {
-            let Some(text) = change.new.as_ref().and_then(|node| pod_cidrs(node)) else { continue };
-            let cidrs =
-                text.parse().map_err(anyhow::Error::msg).with_context(|| format!("the node's podCIDRs {text:?}"))?;
-            if current == Some(cidrs) {
-                continue;
+        loop {
+            let families = current.iter().flat_map(PerFamily::families);
+            let tables = nft::Watch::open(families.map(|family| format!("{} {}", nft::prefix(family), cni::TABLE)))?;
+            if let Some(cidrs) = current {
+                self.configure(&cidrs).await?;
+                self.save_cidrs(cidrs).await?;
             }
-            self.configure(&cidrs).await?;
-            std::fs::write(self.saved_cidrs_file(), cidrs.to_string()).context("saving the node's podCIDRs")?;
-            current = Some(cidrs);
+            tokio::select! {
+                () = tables.removed() => {}
+                cidrs = other_cidrs(&mut changes, current) => current = Some(cidrs?),
+            }
         }
-        Ok(())
+    }
+
+    async fn save_cidrs(&self, cidrs: PerFamily<IpNet>) -> anyhow::Result<()> {
+        if self.saved_cidrs() == Some(cidrs) {
+            return Ok(());
+        }
+        let file = self.saved_cidrs_file();
+        let written = tokio::task::spawn_blocking(move || pki::write_private(&file, cidrs.to_string().as_bytes()));
+        written.await?.context("saving the node's podCIDRs")
     }
 
     async fn configure(&self, pod_cidrs: &PerFamily<IpNet>) -> anyhow::Result<()> {
@@ -108,6 +114,23 @@ impl PodNetwork {
     fn saved_cidrs(&self) -> Option<PerFamily<IpNet>> {
         std::fs::read_to_string(self.saved_cidrs_file()).ok()?.parse().ok()
     }
+}
+
+/// Waits until the node has other pod ranges than `current`.
+async fn other_cidrs(
+    changes: &mut Subscription<Node>,
+    current: Option<PerFamily<IpNet>>,
+) -> anyhow::Result<PerFamily<IpNet>> {
+    while let Some(change) = changes.next().await {
+        let Some(text) = change.new.as_ref().and_then(|node| pod_cidrs(node)) else { continue };
+        let cidrs =
+            text.parse().map_err(anyhow::Error::msg).with_context(|| format!("the node's podCIDRs {text:?}"))?;
+        if current != Some(cidrs) {
+            return Ok(cidrs);
+        }
+    }
+    // Only a shutdown ends the changes.
+    std::future::pending().await
 }
 
 /// The node's pod ranges, separated by commas, once it has them.

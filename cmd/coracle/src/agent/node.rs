@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
+use client::{Client, Informers};
+use component_base::Shutdown;
 use families::PerFamily;
 use k8s_openapi::api::core::v1::Taint;
 use kubelet::config::Runtime;
@@ -24,6 +26,8 @@ pub struct LocalNode {
     pub bind_address: IpAddr,
     /// Packaged components that are left out.
     pub disable: Vec<String>,
+    /// The machines that this node cannot reach, once it runs.
+    pub peers: reachability::Peers,
 }
 
 /// What the kubelet's own API presents, and the authority of its clients.
@@ -84,9 +88,19 @@ impl CheckedNode {
 }
 
 impl LocalNode {
+    /// Informers that keep their objects on disk, so that `component` works without a server.
+    pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
+        Informers::new(client, shutdown.clone()).saved_in(self.data_dir.join("agent/last-known").join(component))
+    }
+
     pub fn is_disabled(&self, component: &str) -> bool {
         self.disable.iter().any(|disabled| disabled == component)
     }
+}
+
+/// The network over which nodes check each other and answer DNS queries for each other.
+pub fn peer_network(options: &NodeOptions) -> reachability::Network {
+    if options.flannel_backend() == "none" { reachability::Network::Nodes } else { reachability::Network::Pods }
 }
 
 async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniFolders)> {

@@ -1,13 +1,14 @@
-//! The node's part of Services: proxy, DNS and network policies.
+//! The node's part of Services: checks of peers, proxy, DNS and network policies.
 
 use std::net::IpAddr;
 use std::path::Path;
 
 use client::{Client, Informers};
 use component_base::Shutdown;
-use component_base::task::supervise_to_end;
+use component_base::task::{supervise, supervise_to_end};
 
-use crate::agent::node::LocalNode;
+use crate::agent::conditions::Conditions;
+use crate::agent::node::{LocalNode, peer_network};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
@@ -16,9 +17,27 @@ fn own_dns_addresses(node: &LocalNode) -> Vec<IpAddr> {
     if node.is_disabled("dns") { Vec::new() } else { node.network.dns_addresses().iter().copied().collect() }
 }
 
-pub fn start_proxy(node: &LocalNode, client: Client, shutdown: &Shutdown) {
+pub fn start_peer_checks(node: &LocalNode, informers: Informers, shutdown: &Shutdown) {
+    let file = node.data_dir.join("agent/peers.json");
+    if node.is_disabled("peer-checks") {
+        // Its verdicts would be outdated when the checks are on again. Usually there is none.
+        let _ = std::fs::remove_file(file);
+        return;
+    }
+    let (node_name, network, peers) = (node.name.clone(), peer_network(&node.options), node.peers.clone());
+    let config = reachability::Config { informers, node_name, network, file, peers };
+    supervise("peer checks", shutdown, move || reachability::run(config.clone()));
+}
+
+pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditions, shutdown: &Shutdown) {
+    let health = conditions.follow(proxy::CONDITION, node.is_disabled("proxy"));
+    if node.is_disabled("proxy") {
+        return;
+    }
     let config = proxy::Config {
-        informers: Informers::new(client, shutdown.clone()),
+        informers,
+        peers: node.peers.clone(),
+        health,
         node_name: node.name.clone(),
         cluster_cidr: node.network.cluster_cidr,
         own_addresses: own_dns_addresses(node).into_iter().collect(),
@@ -27,9 +46,20 @@ pub fn start_proxy(node: &LocalNode, client: Client, shutdown: &Shutdown) {
     supervise_to_end("proxy", shutdown, move || proxy::run(config.clone(), stop.clone()));
 }
 
-pub fn start_dns(node: &LocalNode, client: Client, shutdown: &Shutdown) {
+pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions: &Conditions, shutdown: &Shutdown) {
+    let health = conditions.follow(dns::CONDITION, node.is_disabled("dns"));
+    if node.is_disabled("dns") {
+        shutdown.spawn(dns::remove_rules());
+        return;
+    }
     let config = dns::Config {
-        informers: Informers::new(client, shutdown.clone()),
+        informers: node.saved_informers("dns", client, shutdown),
+        node_informers: nodes,
+        node_name: node.name.clone(),
+        cluster_cidr: node.network.cluster_cidr,
+        network: peer_network(&node.options),
+        peers: node.peers.clone(),
+        health,
         addresses: node.network.dns_addresses().iter().copied().collect(),
         domain: node.network.cluster_domain.clone(),
         resolv_conf: Path::new(RESOLV_CONF).to_owned(),
@@ -48,7 +78,7 @@ pub fn start_policies(node: &LocalNode, client: Client, shutdown: &Shutdown) -> 
         families: node.network.cluster_cidr.families().collect(),
         informers: Informers::new(client, shutdown.clone()),
         node_name: node.name.clone(),
-        dns: own_dns_addresses(node),
+        dns: own_dns_addresses(node).into_iter().map(|address| (address, dns::PORT).into()).collect(),
         file: node.data_dir.join("agent/network-policies.json"),
         gate: gate.clone(),
     };

@@ -32,8 +32,8 @@ pub struct AgentOptions {
     /// IP address for the kubelet API to listen on
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED), help_heading = "Node")]
     pub bind_address: IpAddr,
-    /// Packaged components to leave out: dns, proxy
-    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "proxy"], help_heading = "Parts")]
+    /// Packaged components to leave out: dns, proxy, peer-checks (this node avoids machines that it cannot reach)
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "peer-checks", "proxy"], help_heading = "Parts")]
     pub disable: Vec<String>,
 }
 

@@ -1,0 +1,100 @@
+//! Shows on the Node whether its DNS server and its service proxy work.
+
+use std::time::Duration;
+
+use client::{EventType, Informers, Recorder, Scope};
+use component_base::Shutdown;
+use component_base::task::supervise;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+const RETRY: Duration = Duration::from_secs(3);
+
+/// Whether a component works, or why not; `None` until it has tried.
+type Health = Option<Result<(), String>>;
+
+/// Writes conditions of one node.
+#[derive(Clone)]
+pub struct Conditions {
+    informers: Informers,
+    recorder: Recorder,
+    node_name: String,
+    shutdown: Shutdown,
+}
+
+impl Conditions {
+    /// The client of `informers` has the node's identity.
+    pub fn new(informers: Informers, node_name: &str, shutdown: &Shutdown) -> Self {
+        let recorder = Recorder::new(informers.client().clone(), "coracle-network", node_name, shutdown);
+        Self { informers, recorder, node_name: node_name.to_owned(), shutdown: shutdown.clone() }
+    }
+
+    /// Keeps the condition `kind` true while the result has an error. A disabled component has no condition.
+    pub fn follow(&self, kind: &'static str, is_disabled: bool) -> watch::Sender<Health> {
+        let (sender, health) = watch::channel(None);
+        let conditions = self.clone();
+        supervise("node conditions", &self.shutdown, move || conditions.clone().run(kind, is_disabled, health.clone()));
+        sender
+    }
+
+    async fn run(
+        self,
+        kind: &'static str,
+        is_disabled: bool,
+        mut health: watch::Receiver<Health>,
+    ) -> anyhow::Result<()> {
+        let nodes = self.informers.get::<Node>(Scope::object("", &self.node_name));
+        let (mut changes, mut has_failed) = (nodes.subscribe(), false);
+        loop {
+            tokio::select! {
+                Some(_) = changes.next() => {}
+                Ok(()) = health.changed() => {}
+                () = tokio::time::sleep(RETRY), if has_failed => {}
+                else => return Ok(()),
+            }
+            let health = health.borrow().clone();
+            has_failed = match nodes.store().get("", &self.node_name).filter(|_| is_disabled || health.is_some()) {
+                Some(node) => !self.write(&node, kind, &health).await,
+                None => false,
+            };
+        }
+    }
+
+    /// Returns whether the Node is up to date.
+    async fn write(&self, node: &Node, kind: &str, health: &Health) -> bool {
+        let Some(change) = change(node, kind, health) else { return true };
+        let patch = json!({ "status": { "conditions": [change] } });
+        let nodes: Api<Node> = Api::all(self.informers.client().clone());
+        if let Err(error) =
+            nodes.patch_status(&self.node_name, &PatchParams::default(), &Patch::Strategic(&patch)).await
+        {
+            tracing::debug!(%error, kind, "cannot write a condition of the node; retrying");
+            return false;
+        }
+        if let Some(Err(cause)) = health {
+            self.recorder.event(&client::recorder::reference(node), EventType::Warning, kind, cause);
+        }
+        true
+    }
+}
+
+/// The patch of the condition, if the Node says something else.
+fn change(node: &Node, kind: &str, health: &Health) -> Option<Value> {
+    let current = node.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == kind);
+    let (status, reason, message) = match health {
+        None => return current.map(|_| json!({ "type": kind, "$patch": "delete" })),
+        Some(Ok(())) => ("False", "Started", "the component has started"),
+        Some(Err(cause)) => ("True", "Failed", cause.as_str()),
+    };
+    let now = apimachinery::time::now_rfc3339();
+    let mut change =
+        json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastHeartbeatTime": now });
+    match current.filter(|current| current.status == status) {
+        Some(current) if current.message.as_deref() == Some(message) => return None,
+        Some(_) => {}
+        None => change["lastTransitionTime"] = now.into(),
+    }
+    Some(change)
+}

@@ -1,0 +1,149 @@
+//! The server's UDP and TCP sockets at one address.
+
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hickory_proto::op::Message;
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::task::JoinSet;
+
+use crate::Error;
+use crate::server::{First, Server, encode, failure};
+use crate::zone::Cluster;
+
+/// The idle timeout of a TCP connection.
+const IDLE: Duration = Duration::from_secs(10);
+const BACKLOG: i32 = 1024;
+
+/// Says whether a client gets answers.
+pub type Admits = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+
+/// Serves until it is dropped.
+pub struct Listener {
+    address: SocketAddr,
+    udp: Arc<UdpSocket>,
+    _tasks: JoinSet<()>,
+}
+
+impl Listener {
+    /// The machine need not have the address yet.
+    pub fn open<C: Cluster>(server: &Arc<Server<C>>, address: SocketAddr, admits: Admits) -> Result<Self, Error> {
+        let open = || {
+            let tcp = TcpListener::from_std(bind(address, SocketType::STREAM)?.into())?;
+            // Port 0 (in tests) must become the same port for UDP and TCP.
+            let address = tcp.local_addr()?;
+            let udp = Arc::new(UdpSocket::from_std(bind(address, SocketType::DGRAM)?.into())?);
+            let mut tasks = JoinSet::new();
+            tasks.spawn(serve_udp(server.clone(), udp.clone(), admits.clone()));
+            tasks.spawn(serve_tcp(server.clone(), tcp, admits));
+            Ok(Self { address, udp, _tasks: tasks })
+        };
+        open().map_err(|source| Error::Listen { address, source })
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Sends the heartbeat that the table waits for: an empty datagram from the socket to itself.
+    pub async fn beat(&self) {
+        // Without it, other nodes answer.
+        let _ = self.udp.send_to(&[], self.address).await;
+    }
+}
+
+fn bind(address: SocketAddr, kind: SocketType) -> std::io::Result<OwnedFd> {
+    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
+    sockopt::set_ip_freebind(&socket, true)?;
+    sockopt::set_socket_reuseaddr(&socket, kind == SocketType::STREAM)?;
+    net::bind(&socket, &address)?;
+    if kind == SocketType::STREAM {
+        net::listen(&socket, BACKLOG)?;
+    }
+    Ok(socket)
+}
+
+async fn serve_udp<C: Cluster>(server: Arc<Server<C>>, socket: Arc<UdpSocket>, admits: Admits) {
+    let mut buffer = [0; 4096];
+    loop {
+        let (size, peer) = match socket.recv_from(&mut buffer).await {
+            Ok((_, peer)) if !admits(peer.ip()) => continue,
+            Ok(received) => received,
+            Err(error) => {
+                // An ICMP error about an earlier response; the socket still works.
+                tracing::debug!(%error, "receiving failed");
+                tokio::task::yield_now().await;
+                continue;
+            }
+        };
+        let Some((first, limit)) = server.start(&buffer[..size], true) else { continue };
+        match first {
+            First::Done(response) => send(&socket, peer, &response, limit).await,
+            First::Forward { response, question } => {
+                let (server, socket) = (server.clone(), socket.clone());
+                let Ok(slot) = server.forwarded.clone().try_acquire_owned() else {
+                    send(&socket, peer, &failure(response), limit).await;
+                    continue;
+                };
+                tokio::spawn(async move {
+                    let response = server.finish(response, question).await;
+                    send(&socket, peer, &response, limit).await;
+                    drop(slot);
+                });
+            }
+        }
+    }
+}
+
+async fn send(socket: &UdpSocket, peer: SocketAddr, response: &Message, limit: u16) {
+    let Some(bytes) = encode(response, limit) else { return };
+    if let Err(error) = socket.send_to(&bytes, peer).await {
+        tracing::debug!(%peer, %error, "answering failed");
+    }
+}
+
+async fn serve_tcp<C: Cluster>(server: Arc<Server<C>>, listener: TcpListener, admits: Admits) {
+    loop {
+        match listener.accept().await {
+            Ok((_, peer)) if !admits(peer.ip()) => {}
+            Ok((stream, _)) => {
+                let Ok(slot) = server.connections.clone().acquire_owned().await else { return };
+                let server = server.clone();
+                tokio::spawn(async move {
+                    // Errors of a connection concern only its client.
+                    let _ = converse(&server, stream).await;
+                    drop(slot);
+                });
+            }
+            // Most likely out of file descriptors; try again a little later.
+            Err(error) => {
+                tracing::warn!(%error, "accepting a connection failed");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+async fn converse<C: Cluster>(server: &Server<C>, mut stream: TcpStream) -> std::io::Result<()> {
+    loop {
+        let read = async {
+            let mut question = vec![0; usize::from(stream.read_u16().await?)];
+            stream.read_exact(&mut question).await?;
+            Ok::<_, std::io::Error>(question)
+        };
+        let question = tokio::time::timeout(IDLE, read).await??;
+        let Some((first, limit)) = server.start(&question, false) else { return Ok(()) };
+        let response = match first {
+            First::Done(response) => response,
+            First::Forward { response, question } => server.finish(response, question).await,
+        };
+        let Some(bytes) = encode(&response, limit) else { return Ok(()) };
+        let length = u16::try_from(bytes.len()).map_err(std::io::Error::other)?;
+        tokio::time::timeout(IDLE, stream.write_all(&[&length.to_be_bytes()[..], &bytes].concat())).await??;
+    }
+}

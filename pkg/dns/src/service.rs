@@ -1,0 +1,154 @@
+//! The Service `kube-system/kube-dns`, whose endpoints are the nodes' servers. Charts look up its name, and nodes without
+//! a server of their own reach DNS through it.
+//!
+//! Every API server runs this loop; all want the same. A user's Service with that name or that address stays as it is.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Cached as _, Client, Informers, Scope, Store, raw};
+use families::{HasFamily as _, PerFamily};
+use k8s_openapi::api::core::v1::{Endpoints, Service};
+use reachability::{Network, Node};
+use serde_json::{Value, json};
+
+use crate::nodes::{self, PORT};
+
+const NAMESPACE: &str = "kube-system";
+const NAME: &str = "kube-dns";
+const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
+const ENDPOINTS: &str = "/api/v1/namespaces/kube-system/endpoints";
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+const MANAGER: &str = "coracle";
+const PORTS: [(&str, &str); 2] = [("dns", "UDP"), ("dns-tcp", "TCP")];
+/// Each change of the endpoints goes to every node, so a large cluster lists only some nodes.
+const ENDPOINTS_MAX: usize = 32;
+/// Servers wait a random part of this after a change, so that they seldom write at once.
+const SPREAD: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub struct Config {
+    /// Reads Nodes; its client writes the Service and its Endpoints.
+    pub informers: Informers,
+    pub addresses: PerFamily<IpAddr>,
+    pub network: Network,
+}
+
+/// Maintains the Service until the future is dropped.
+pub async fn run(config: Config) {
+    let informers = &config.informers;
+    let nodes = informers.get::<Node>(Scope::all());
+    let named = informers.get::<Service>(Scope::object(NAMESPACE, NAME));
+    let holders =
+        informers.get::<Service>(Scope::all().fields(&format!("spec.clusterIP={}", config.addresses.primary())));
+    let endpoints = informers.get::<Endpoints>(Scope::object(NAMESPACE, NAME));
+    let changed = Arc::new(tokio::sync::Notify::new());
+    let [a, b, c, d] = [(); 4].map(|()| changed.clone());
+    let _handlers = (
+        nodes.handle(move |change| {
+            if Node::differs(change) {
+                a.notify_one();
+            }
+        }),
+        named.handle(move |_| b.notify_one()),
+        holders.handle(move |_| c.notify_one()),
+        endpoints.handle(move |_| d.notify_one()),
+    );
+    tokio::join!(nodes.synced(), named.synced(), holders.synced(), endpoints.synced());
+    let seen =
+        Seen { nodes: nodes.store(), named: named.store(), holders: holders.store(), endpoints: endpoints.store() };
+    loop {
+        changed.notified().await;
+        tokio::time::sleep(SPREAD.mul_f32(rand::random())).await;
+        if let Err(error) = sync(&config, &seen).await {
+            let is_conflict = matches!(&error, kube::Error::Api(status) if status.code == 409);
+            if !is_conflict && client::should_log(NAME) {
+                tracing::warn!(cause = raw::root_cause(&error), "cannot update the Service kube-dns; retrying");
+            }
+            // The next change or the end of this time, whichever comes first.
+            let _ = tokio::time::timeout(RETRY, changed.notified()).await;
+            changed.notify_one();
+        }
+    }
+}
+
+/// Deletes the Service of an earlier start, so that another DNS server can have its address.
+pub async fn remove(client: &Client) -> Result<(), kube::Error> {
+    let services = kube::Api::<Service>::namespaced(client.clone(), NAMESPACE);
+    if services.get_opt(NAME).await?.is_some_and(|service| is_ours(&service)) {
+        raw::send(client, "DELETE", &format!("{SERVICES}/{NAME}"), &json!({})).await?;
+    }
+    Ok(())
+}
+
+struct Seen {
+    nodes: Store<Node>,
+    named: Store<Service>,
+    /// The Service that has the DNS address, whatever its name.
+    holders: Store<Service>,
+    endpoints: Store<Endpoints>,
+}
+
+async fn sync(config: &Config, seen: &Seen) -> Result<(), kube::Error> {
+    let (client, subsets) = (config.informers.client(), subsets(config, &seen.nodes.list()));
+    match seen.named.get(NAMESPACE, NAME) {
+        None if subsets.is_null() || !seen.holders.is_empty() => return Ok(()),
+        None => drop(raw::send(client, "POST", SERVICES, &service(&config.addresses)).await?),
+        Some(service) if !is_ours(&service) => return Ok(()),
+        Some(service) => add_second_address(config, &service).await?,
+    }
+    let Some(current) = seen.endpoints.get(NAMESPACE, NAME) else {
+        let new = json!({ "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata(), "subsets": subsets });
+        return raw::send(client, "POST", ENDPOINTS, &new).await.map(drop);
+    };
+    let mut object = json!(*current);
+    if object["subsets"] != subsets {
+        object["subsets"] = subsets;
+        raw::send(client, "PUT", &format!("{ENDPOINTS}/{NAME}"), &object).await?;
+    }
+    Ok(())
+}
+
+/// A cluster can get its second address family later.
+async fn add_second_address(config: &Config, current: &Service) -> Result<(), kube::Error> {
+    let mut object = json!(current);
+    if config.addresses.secondary().is_some() && object["spec"]["clusterIPs"][1].is_null() {
+        object["spec"] = service(&config.addresses)["spec"].take();
+        raw::send(config.informers.client(), "PUT", &format!("{SERVICES}/{}", current.name()), &object).await?;
+    }
+    Ok(())
+}
+
+/// A manifest that somebody applies over our Service keeps the label, but adds a selector.
+fn is_ours(service: &Service) -> bool {
+    let manager = service.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY));
+    manager.is_some_and(|manager| manager == MANAGER) && service.spec.iter().all(|spec| spec.selector.is_none())
+}
+
+fn metadata() -> Value {
+    json!({ "name": NAME, "namespace": NAMESPACE, "labels": { "k8s-app": NAME, MANAGED_BY: MANAGER } })
+}
+
+fn service(addresses: &PerFamily<IpAddr>) -> Value {
+    let ports =
+        PORTS.map(|(name, protocol)| json!({ "name": name, "protocol": protocol, "port": 53, "targetPort": PORT }));
+    let spec = json!({
+        "clusterIP": addresses.primary(),
+        "clusterIPs": addresses.iter().collect::<Vec<_>>(),
+        "ipFamilies": addresses.iter().map(|address| address.family().name()).collect::<Vec<_>>(),
+        "ipFamilyPolicy": if addresses.secondary().is_some() { "RequireDualStack" } else { "SingleStack" },
+        "ports": ports,
+    });
+    json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata(), "spec": spec })
+}
+
+/// The subsets of the Endpoints, which a controller mirrors to EndpointSlices; null if no node serves DNS.
+fn subsets(config: &Config, nodes: &[Arc<Node>]) -> Value {
+    let of_family = |family| nodes::serving(nodes, config.network, family).into_iter().take(ENDPOINTS_MAX);
+    let serving = config.addresses.families().flat_map(of_family);
+    let addresses: Vec<Value> = serving.map(|(node, ip)| json!({ "ip": ip, "nodeName": node })).collect();
+    let ports = PORTS.map(|(name, protocol)| json!({ "name": name, "protocol": protocol, "port": PORT }));
+    if addresses.is_empty() { Value::Null } else { json!([{ "addresses": addresses, "ports": ports }]) }
+}

@@ -1,0 +1,172 @@
+//! The loop: keeps the server's sockets and the table up to date, sends the heartbeat, and hands over at the end.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Informer, Informers, Scope};
+use component_base::Shutdown;
+use families::HasFamily as _;
+use ipnet::IpNet;
+use reachability::{Network, Node};
+use tokio::time::Instant;
+
+use crate::clients::Clients;
+use crate::cluster::Watched;
+use crate::forward::Forwarder;
+use crate::listener::{Admits, Listener};
+use crate::nodes::{self, PORT};
+use crate::server::Server;
+use crate::table::{self, HEARTBEAT, StandIns, Table};
+use crate::zone::Zone;
+use crate::{Config, Error, address};
+
+/// How long to wait for more changes after the first, and after a failure.
+const COALESCE: Duration = Duration::from_millis(20);
+const RETRY: Duration = Duration::from_secs(2);
+/// The shortest and the longest time to answer the queries that arrived before the handover.
+const DRAIN_MIN: Duration = Duration::from_millis(100);
+const DRAIN_MAX: Duration = Duration::from_secs(2);
+
+pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
+    let cluster = Watched::new(&config.informers);
+    let nodes = config.node_informers.get::<Node>(Scope::all());
+    let (mut changes, mut unreachable) = (nodes.subscribe(), config.peers.subscribe());
+    let mut dns = Dns::new(config, cluster.clone(), nodes.clone(), shutdown)?;
+    let (mut due, mut next_beat) = (Some(Instant::now()), Instant::now());
+    let (mut has_names, mut has_nodes) = (false, false);
+    loop {
+        let mut has_news = true;
+        tokio::select! {
+            () = shutdown.triggered() => break,
+            () = cluster.synced(), if !has_names => has_names = true,
+            () = nodes.synced(), if !has_nodes => has_nodes = true,
+            Some(change) = changes.next() => has_news = Node::differs(&change),
+            Ok(()) = unreachable.changed() => {}
+            () = dns.watch.removed() => dns.applied.clear(),
+            // Until the server knows the names, the stand-ins give better answers.
+            () = tokio::time::sleep_until(next_beat), if has_names && has_nodes && dns.has_stand_ins() => {
+                dns.beat().await;
+                (next_beat, has_news) = (Instant::now() + HEARTBEAT, false);
+            }
+            () = tokio::time::sleep_until(due.unwrap_or(next_beat)), if due.is_some() => {
+                let outcome = dns.sync(has_nodes).await;
+                (due, has_news) = (outcome.is_err().then(|| Instant::now() + RETRY), false);
+                config.report(outcome.as_ref().copied());
+            }
+        }
+        if has_news {
+            due.get_or_insert_with(|| Instant::now() + COALESCE);
+        }
+    }
+    dns.hand_over().await
+}
+
+struct Dns<'a> {
+    config: &'a Config,
+    nodes: Informer<Node>,
+    server: Arc<Server<Watched>>,
+    clients: Arc<Clients>,
+    listeners: BTreeMap<IpAddr, Listener>,
+    watch: nft::Watch,
+    /// The tables in the kernel; empty if they are unknown.
+    applied: Vec<Table>,
+}
+
+impl<'a> Dns<'a> {
+    fn new(config: &'a Config, cluster: Watched, nodes: Informer<Node>, shutdown: &Shutdown) -> Result<Self, Error> {
+        let zone = Zone::new(&config.domain, &config.addresses).ok_or(Error::Domain(config.domain.clone()))?;
+        let forwarder = Forwarder::new(config.resolv_conf.clone(), config.addresses.clone());
+        let unsaved = || Informers::new(config.informers.client().clone(), shutdown.clone());
+        let pods = (config.network == Network::Nodes).then(unsaved);
+        Ok(Self {
+            config,
+            server: Arc::new(Server::new(zone, cluster, forwarder)),
+            clients: Arc::new(Clients::new(config.cluster_cidr, &nodes.store(), pods)),
+            nodes,
+            listeners: BTreeMap::new(),
+            watch: nft::Watch::open(config.addresses.iter().map(|address| table::name(address.family())))?,
+            applied: Vec::new(),
+        })
+    }
+
+    /// Applies the rules even if the server cannot listen: then the stand-ins answer.
+    async fn sync(&mut self, has_nodes: bool) -> Result<(), Error> {
+        let listening = self.listen().await;
+        // The stand-ins of an earlier run are better than none.
+        if has_nodes || self.watch.is_missing() {
+            self.apply().await?;
+        }
+        listening
+    }
+
+    /// The address at which other nodes reach this one, in the family of the DNS address.
+    fn own_address(&self, dns: IpAddr) -> Option<IpAddr> {
+        self.nodes.store().get("", &self.config.node_name)?.address_in(self.config.network, dns.family())
+    }
+
+    async fn listen(&mut self) -> Result<(), Error> {
+        let local = &self.config.addresses;
+        let for_others: Vec<IpAddr> = local.iter().filter_map(|dns| self.own_address(*dns)).collect();
+        self.listeners.retain(|address, _| local.contains(address) || for_others.contains(address));
+        for address in local {
+            address::ensure(*address).await?;
+        }
+        for address in local.iter().chain(&for_others) {
+            if !self.listeners.contains_key(address) {
+                let (is_local, clients) = (local.contains(address), self.clients.clone());
+                let admits: Admits = Arc::new(move |client| is_local || clients.include(client));
+                let listener = Listener::open(&self.server, SocketAddr::new(*address, PORT), admits)?;
+                self.listeners.insert(*address, listener);
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self) -> Result<(), Error> {
+        let table = |address: &IpAddr| Table { address: *address, stand_ins: self.stand_ins(*address) };
+        let wanted: Vec<Table> = self.config.addresses.iter().map(table).collect();
+        if wanted == self.applied {
+            return Ok(());
+        }
+        let script = |has_zones| wanted.iter().map(|table| table.to_script(has_zones)).collect::<String>();
+        if let Err(error) = nft::apply(&script(true)).await {
+            nft::apply(&script(false)).await?;
+            if client::should_log("DNS without zones") {
+                tracing::warn!(%error, "DNS works without conntrack zones; a restart of Coracle can lose some queries");
+            }
+        }
+        self.applied = wanted;
+        Ok(())
+    }
+
+    fn stand_ins(&self, dns: IpAddr) -> Option<StandIns> {
+        let (config, own, all) = (self.config, self.own_address(dns)?, self.nodes.store().list());
+        let serving = nodes::serving(&all, config.network, dns.family());
+        let others = nodes::stand_ins(&serving, &config.node_name, &config.peers.unreachable());
+        let pods = config.cluster_cidr.get(dns.family()).copied();
+        let clients = IpNet::aggregate(&serving.iter().map(|(_, address)| IpNet::from(*address)).chain(pods).collect());
+        (!others.is_empty()).then_some(StandIns { own, others, clients })
+    }
+
+    fn has_stand_ins(&self) -> bool {
+        self.applied.iter().any(|table| table.stand_ins.is_some())
+    }
+
+    async fn beat(&self) {
+        for listener in self.config.addresses.iter().filter_map(|address| self.listeners.get(address)) {
+            listener.beat().await;
+        }
+    }
+
+    async fn hand_over(self) -> Result<(), Error> {
+        if self.has_stand_ins() {
+            nft::apply(&self.applied.iter().filter_map(Table::hand_over).collect::<String>()).await?;
+            tokio::time::sleep(DRAIN_MIN).await;
+            // Clients may keep a connection open for longer.
+            let _ = tokio::time::timeout(DRAIN_MAX, self.server.drained()).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! The nftables table that leads queries to this node's server while that is alive, and else to other nodes.
+//!
+//! The kernel decides, as a killed or frozen process cannot. The server sends itself a heartbeat, and a rule turns each one
+//! into an element of the set `alive`, which soon expires.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use families::{Family, HasFamily as _};
+use ipnet::IpNet;
+
+use crate::nodes::PORT;
+
+pub const HEARTBEAT: Duration = Duration::from_millis(250);
+/// A false alarm does no harm: another node gives the same answers.
+const LIFETIME: Duration = Duration::from_millis(750);
+/// The kernel remembers the translation of a UDP port, and clients use ports again. With a zone of connection tracking for
+/// each case, their next query takes the new way, while answers still return the old way.
+const ZONE_ALIVE: u16 = 53_001;
+const ZONE_AWAY: u16 = 53_002;
+/// A stand-in whose own server is away passes queries on. They start with 64 hops; this ends circles.
+const HOPS_LEFT: u8 = 48;
+
+/// Family and name of the table.
+pub fn name(family: Family) -> String {
+    format!("{} coracle_dns", nft::prefix(family))
+}
+
+/// The rules of one address family.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Table {
+    /// The cluster's DNS address.
+    pub address: IpAddr,
+    /// `None` if no other node can answer.
+    pub stand_ins: Option<StandIns>,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct StandIns {
+    /// The address at which other nodes reach this one.
+    pub own: IpAddr,
+    /// Those of the nodes that answer for this one; not empty.
+    pub others: Vec<IpAddr>,
+    /// The senders whose queries this node passes on. The next node cannot tell any more who asked.
+    pub clients: Vec<IpNet>,
+}
+
+impl Table {
+    /// The script that replaces the rules and keeps the last heartbeat. Some kernels have no zones.
+    ///
+    /// The translation comes before that of any service proxy and of host ports. If no server listens, clients get no
+    /// refusal: they try again after a timeout instead of failing.
+    pub fn to_script(&self, has_zones: bool) -> String {
+        let (address, family) = (self.address, self.address.family());
+        let (table, ip) = (name(family), nft::prefix(family));
+        let icmp = if family == Family::V4 { "icmp" } else { "icmpv6" };
+        let (server, lifetime) = (SocketAddr::new(address, PORT), LIFETIME.as_millis());
+        let mut rules = Vec::new();
+        if has_zones {
+            rules.push(("zones", "ct state untracked return".to_owned()));
+        }
+        if let Some(stand_ins) = &self.stand_ins {
+            rules.extend(stand_ins.rules(address, has_zones));
+        }
+        if has_zones {
+            rules.push(("zones", format!("{ip} daddr {address} udp dport 53 ct original zone set {ZONE_ALIVE}")));
+        }
+        rules.push(("queries", format!("{ip} daddr {address} {TRANSPORTS} th dport 53 dnat to {server}")));
+        let rules: String = rules.iter().map(|(chain, rule)| format!("add rule {table} {chain} {rule}\n")).collect();
+        format!(
+            r"add table {table}
+flush table {table}
+table {table} {{
+    set alive {{ type ether_type; size 64; flags dynamic,timeout; }}
+    chain zones {{ }}
+    chain queries {{ }}
+    chain stand-ins {{ }}
+    chain raw-prerouting {{ type filter hook prerouting priority -290; meta l4proto udp jump zones; }}
+    chain raw-output {{
+        type filter hook output priority -290;
+        {ip} saddr {address} udp sport {PORT} udp dport {PORT} update @alive {{ meta protocol timeout {lifetime}ms }}
+        {ip} saddr {address} {icmp} type destination-unreachable drop
+        meta l4proto udp jump zones
+    }}
+    chain nat-prerouting {{ type nat hook prerouting priority -110; jump queries; }}
+    chain nat-output {{ type nat hook output priority -110; jump queries; }}
+    chain nat-postrouting {{ type nat hook postrouting priority 98; }}
+}}
+{rules}"
+        )
+    }
+
+    /// The script that sends new queries to the stand-ins at once, if there are any.
+    pub fn hand_over(&self) -> Option<String> {
+        self.stand_ins.as_ref().map(|_| format!("flush set {} alive\n", name(self.address.family())))
+    }
+}
+
+const TRANSPORTS: &str = "meta l4proto { tcp, udp }";
+const IS_AWAY: &str = "meta protocol != @alive";
+
+impl StandIns {
+    /// Rules with the names of their chains.
+    fn rules(&self, address: IpAddr, has_zones: bool) -> Vec<(&'static str, String)> {
+        let (own, ip) = (self.own, nft::prefix(address.family()));
+        let hops = if address.is_ipv4() { "ip ttl" } else { "ip6 hoplimit" };
+        let (clients, others) = (list(&self.clients), list(&self.others));
+        let from_here = format!("{ip} daddr {address} {TRANSPORTS} th dport 53");
+        let from_others =
+            format!("{ip} daddr {own} {TRANSPORTS} th dport {PORT} {ip} saddr {{ {clients} }} {hops} > {HOPS_LEFT}");
+        let mut rules = Vec::new();
+        for queries in [from_here, from_others] {
+            if has_zones {
+                rules.push(("zones", format!("{queries} {IS_AWAY} ct original zone set {ZONE_AWAY} return")));
+            }
+            rules.push(("queries", format!("{queries} {IS_AWAY} goto stand-ins")));
+        }
+        for (number, other) in self.others.iter().enumerate() {
+            let (left, to) = (self.others.len() - number, SocketAddr::new(*other, PORT));
+            rules.push(("stand-ins", format!("numgen random mod {left} 0 {TRANSPORTS} dnat to {to}")));
+        }
+        let passed_on = format!("ct status dnat {ip} daddr {{ {others} }} {TRANSPORTS} th dport {PORT}");
+        rules.push(("nat-postrouting", format!("{passed_on} snat to {own} fully-random")));
+        rules
+    }
+}
+
+fn list(items: &[impl ToString]) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,106 @@
+//! ICMP echo on a raw socket. Answers wait in the kernel until the round ends, so they wake nobody.
+
+use std::collections::HashSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
+
+use families::Family;
+use rustix::io::Errno;
+use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto, sockopt};
+
+/// The size of the socket's buffers, and about what a packet takes of it beyond its length.
+const BUFFER: usize = 1 << 20;
+const OVERHEAD: usize = 1024;
+
+pub struct Echo {
+    socket: OwnedFd,
+    family: Family,
+    /// Type, code and checksum, then random bytes that tell our answers from those for other programs.
+    request: [u8; 16],
+    /// So many bytes of answers certainly fit into the buffer.
+    capacity: usize,
+}
+
+impl Echo {
+    pub fn open(family: Family) -> io::Result<Self> {
+        let (domain, protocol, kind) = match family {
+            Family::V4 => (AddressFamily::INET, ipproto::ICMP, 8),
+            Family::V6 => (AddressFamily::INET6, ipproto::ICMPV6, 128),
+        };
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket = net::socket_with(domain, SocketType::RAW, flags, Some(protocol))?;
+        // A container may not exceed the machine's limits.
+        sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER)
+            .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, BUFFER))?;
+        sockopt::set_socket_send_buffer_size_force(&socket, BUFFER)
+            .or_else(|_| sockopt::set_socket_send_buffer_size(&socket, BUFFER))?;
+        let capacity = sockopt::socket_recv_buffer_size(&socket)? / 2;
+        let mut request: [u8; 16] = rand::random();
+        request[..4].copy_from_slice(&[kind, 0, 0, 0]);
+        // For IPv6, the kernel replaces the checksum.
+        let sum = checksum(&request);
+        request[2..4].copy_from_slice(&sum.to_be_bytes());
+        Ok(Self { socket, family, request, capacity })
+    }
+
+    /// Sends a request. Returns false if this machine lacked the memory, which says nothing about the peer. A missing route
+    /// does.
+    pub fn ask(&self, address: IpAddr) -> bool {
+        let sent = net::sendto(&self.socket, &self.request, SendFlags::empty(), &SocketAddr::new(address, 0));
+        !matches!(sent, Err(Errno::AGAIN | Errno::NOBUFS | Errno::NOMEM))
+    }
+
+    /// Adds the addresses that answered since the last call. Returns false if other ICMP messages may have displaced some.
+    pub fn collect(&self, answered: &mut HashSet<IpAddr>) -> bool {
+        let (mut packet, mut taken) = ([0; 128], 0);
+        while taken < 4 * self.capacity
+            && let Ok((read, length, source)) = net::recvfrom(&self.socket, &mut packet[..], RecvFlags::TRUNC)
+        {
+            taken += length + OVERHEAD;
+            if self.is_answer(&packet[..read]) {
+                answered.extend(source.and_then(|source| SocketAddr::try_from(source).ok()).map(|source| source.ip()));
+            }
+        }
+        taken < self.capacity
+    }
+
+    fn is_answer(&self, packet: &[u8]) -> bool {
+        // Only IPv4 packets come with their header.
+        let (start, kind) = match self.family {
+            Family::V4 => (packet.first().map_or(0, |first| usize::from(first & 0xf) * 4), 0),
+            Family::V6 => (0, 129),
+        };
+        packet.get(start) == Some(&kind) && packet.get(start + 4..) == Some(&self.request[4..])
+    }
+}
+
+/// The Internet checksum of RFC 1071.
+fn checksum(message: &[u8; 16]) -> u16 {
+    !message.chunks_exact(2).fold(0_u16, |sum, pair| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes([pair[0], pair[1]]));
+        sum + u16::from(carry)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kernel_answers_and_only_own_answers_count() {
+        if !netns::privileged() {
+            return;
+        }
+        netns::Space::new("echo").within(|| {
+            for (family, address) in [(Family::V4, "127.0.0.1"), (Family::V6, "::1")] {
+                let (ours, other) = (Echo::open(family).unwrap(), Echo::open(family).unwrap());
+                let (address, mut answered) = (address.parse().unwrap(), HashSet::new());
+                assert!(other.ask(address) && ours.collect(&mut answered) && answered.is_empty());
+                assert!(ours.ask(address) && ours.collect(&mut answered) && answered.contains(&address));
+                assert!((0..2000).all(|_| other.ask(address)));
+                assert!(!ours.collect(&mut answered), "a full buffer proves no silence");
+            }
+        });
+    }
+}

@@ -1,0 +1,21 @@
+//! Finds the other machines that this node cannot reach, so that the proxy, DNS and the gateway can avoid them long before
+//! the control plane marks them as NotReady.
+//!
+//! The check is an ICMP echo through the pod network. The peer's kernel answers it, so a stopped or frozen Coracle is no
+//! death, while a machine that rebooted and has no pod network yet stays away. It needs no port of its own in a firewall.
+//!
+//! It must not know who uses the result, and it writes nothing to the API. Start reading at [`Peers`], then [`detector`]
+//! (pure: answers → verdicts) and [`check`], the loop. A node without peers sends nothing and has no timer.
+
+mod check;
+mod detector;
+mod echo;
+mod metrics;
+mod node;
+mod peers;
+mod saved;
+mod targets;
+
+pub use check::{Config, Error, run};
+pub use node::{Network, Node};
+pub use peers::{Peers, Unreachable};
