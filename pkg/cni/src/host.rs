@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::ipam::Ipam;
 use crate::pool::Pool;
-use crate::{Error, bridge, firewall, hostports, nft, plugin, ruleset, sysctl};
+use crate::{Error, bridge, firewall, hostports, plugin, ruleset, sysctl};
 
 /// The plugin's name, by which the runtime finds it.
 pub const PLUGIN: &str = "coracle-cni";
@@ -56,10 +56,9 @@ pub fn configure(options: &Options) -> Result<(), Error> {
     }
     pool.ranges().families().try_for_each(sysctl::forward)?;
     set_up_bridge(options, &pool)?;
-    nft::apply(&tables)?;
     firewall::accept_pods(&options.cluster_cidr, &options.data_dir);
     release_leaks(options, pool)?;
-    hostports::restore(&options.data_dir)?;
+    hostports::restore(&options.data_dir, &tables)?;
     warn_of_others(&options.conf_dir);
     install_plugins(&options.bin_dir)?;
     write_conflist(options)?;

@@ -97,14 +97,26 @@ pub fn recorded(data_dir: &Path) -> Result<Vec<(String, String)>, Error> {
         .collect())
 }
 
-/// Maps all recorded ports again after the table was recreated.
-pub fn restore(data_dir: &Path) -> Result<(), Error> {
+/// Recreates the tables with the script `tables`, and maps all recorded ports in the same transaction: a restart refuses no
+/// connection to them.
+pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
+    let (mut whole, mut of_pods) = (tables.to_owned(), Vec::new());
     for (id, interface) in recorded(data_dir)? {
         let path = record_path(data_dir, &id, &interface);
         let text = fs::read(&path).map_err(Error::io(format!("reading {}", path.display())))?;
         // A truncated record is from a crash, and its pod never started.
         let Ok(record) = serde_json::from_slice::<Record>(&text) else { continue };
-        if let Err(error) = nft::apply(&add_script(&record)?) {
+        let script = add_script(&record)?;
+        whole.extend([script.as_str(), "\n"]);
+        of_pods.push((id, script));
+    }
+    if nft::apply(&whole).is_ok() {
+        return Ok(());
+    }
+    // One pod's ports must not cost those of the others.
+    nft::apply(tables)?;
+    for (id, script) in of_pods {
+        if let Err(error) = nft::apply(&script) {
             tracing::warn!(container = id, %error, "cannot restore a host port of a running pod");
         }
     }
