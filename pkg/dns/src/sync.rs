@@ -25,6 +25,8 @@ use crate::{Config, Error, address};
 /// How long to wait for more changes after the first, and after a failure.
 const COALESCE: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_secs(2);
+/// How long the server waits for the names before it listens without them. Clients repeat a lost query, but not a failed one.
+const PATIENCE: Duration = Duration::from_secs(3);
 /// The shortest and the longest time to answer the queries that arrived before the handover.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
 const DRAIN_MAX: Duration = Duration::from_secs(2);
@@ -34,13 +36,13 @@ pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
     let nodes = config.node_informers.get::<Node>(Scope::all());
     let (mut changes, mut unreachable) = (nodes.subscribe(), config.peers.subscribe());
     let mut dns = Dns::new(config, cluster.clone(), nodes.clone(), shutdown)?;
-    let (mut due, mut next_beat) = (Some(Instant::now()), Instant::now());
+    let (mut due, mut next_beat) = (Some(Instant::now() + PATIENCE), Instant::now());
     let (mut has_names, mut has_nodes) = (false, false);
     loop {
         let mut has_news = true;
         tokio::select! {
             () = shutdown.triggered() => break,
-            () = cluster.synced(), if !has_names => has_names = true,
+            () = cluster.synced(), if !has_names => (has_names, due) = (true, Some(Instant::now())),
             () = nodes.synced(), if !has_nodes => has_nodes = true,
             Some(change) = changes.next() => has_news = Node::differs(&change),
             Ok(()) = unreachable.changed() => {}

@@ -40,11 +40,12 @@ pub fn goes_on() -> anyhow::Result<()> {
         k.apply(WEB)?;
         step("all pods answer", || serves(agent, 3))?;
         dns_endpoints(&k, 3)?;
-        let on_host = PathBuf::from(format!("/proc/{}", agent.pid()));
-        let port_53 = traffic::from(&on_host, || Ok((UdpSocket::bind("[::]:53")?, TcpListener::bind("[::]:53")?)))?;
+        let port_53 =
+            traffic::from(&network(agent), || Ok((UdpSocket::bind("[::]:53")?, TcpListener::bind("[::]:53")?)))?;
 
         step("a restart drops no query", || restart(&k, agent))?;
         drop(port_53);
+        ignores_strangers(server)?;
         agent.signal("STOP")?;
         step("others answer for a frozen Coracle", || serves(agent, 3))?;
         serves(server, 3)?;
@@ -59,8 +60,13 @@ pub fn goes_on() -> anyhow::Result<()> {
         step("a node serves after a reboot without a server", || serves(agent, 2))?;
         server.boot()?;
         server.relaunch()?;
-        step("the machine returns", || serves(agent, 3))
+        step("the machine returns", || serves(agent, 3))?;
+        step("DNS can be left out", || without_dns(&k, server, agent))
     })
+}
+
+fn network(host: &Host) -> PathBuf {
+    format!("/proc/{}", host.holder.id()).into()
 }
 
 fn pod(host: &Host) -> anyhow::Result<PathBuf> {
@@ -82,9 +88,40 @@ fn dns_endpoints(k: &Kubectl, count: usize) -> anyhow::Result<()> {
     k.until(LIMIT, line, |nodes| nodes.split_whitespace().count() == count).map(drop)
 }
 
+/// The endpoint of kube-dns answers a node's address, and no unknown one.
+fn ignores_strangers(server: &Host) -> anyhow::Result<()> {
+    traffic::from(&network(server), || {
+        let (stranger, node) = (UdpSocket::bind("127.0.0.2:0")?, UdpSocket::bind((server.address.as_str(), 0))?);
+        for socket in [&stranger, &node] {
+            socket.send_to(&[0; 12], "10.42.0.1:10053")?;
+        }
+        node.set_read_timeout(Some(LIMIT))?;
+        node.recv(&mut [0; 512]).context("DNS does not answer a node")?;
+        stranger.set_nonblocking(true)?;
+        ensure!(stranger.recv(&mut [0; 512]).is_err(), "DNS answers a stranger");
+        Ok(())
+    })
+}
+
+/// The pods of an agent without DNS use the Service. A server without DNS removes it.
+fn without_dns(k: &Kubectl, server: &mut Host, agent: &mut Host) -> anyhow::Result<()> {
+    let disable = |host: &mut Host| {
+        host.terminate()?;
+        host.launch(&format!("{} --disable=dns", host.launched()))
+    };
+    k.run("-n kube-system delete service kube-dns")?;
+    disable(agent)?;
+    k.until(LIMIT, "get node agent-1 -o jsonpath={.status.conditions[*].type}", |types| !types.contains("DNS"))?;
+    dns_endpoints(k, 2)?;
+    serves(agent, 3)?;
+    ensure!(!agent.run("nft list tables")?.contains("coracle_dns"), "the rules of DNS stay");
+    disable(server)?;
+    k.until(LIMIT, "-n kube-system get services,endpointslices -o name", |names| !names.contains("kube-dns")).map(drop)
+}
+
 /// A pod asks without a pause while Coracle restarts. At first another program has the port of its DNS server.
 fn restart(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
-    let (pod, on_host) = (pod(agent)?, PathBuf::from(format!("/proc/{}", agent.holder.id())));
+    let (pod, on_host) = (pod(agent)?, network(agent));
     let condition = |status| k.run(&format!("wait node/agent-1 --for=condition=DNSUnavailable={status} --timeout=30s"));
     std::thread::scope(|scope| {
         let (running, done) = std::sync::mpsc::channel::<()>();
