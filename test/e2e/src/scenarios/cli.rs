@@ -90,7 +90,7 @@ pub fn describes_and_explains(cluster: &mut Cluster) -> anyhow::Result<()> {
         let node = k.run("describe node node-1")?;
         for text in [
             "Roles:              control-plane",
-            "Ready            True",
+            "KubeletReady",
             "PodCIDR:",
             "Container Runtime Version:",
             "Non-terminated Pods:",
