@@ -23,10 +23,10 @@ const BEHIND_MAX: u64 = 64;
 const LEARNER_SILENT_MAX: Duration = Duration::from_secs(30);
 /// A learner is removed if it has not caught up within this time.
 const LEARNER_TIME_MAX: Duration = Duration::from_secs(10 * 60);
-/// A leader whose disk has accepted no write for this long gives up leadership.
-const DISK_STUCK: Duration = Duration::from_secs(1);
-/// How long another member may take to become the leader.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A leader whose disk has finished no write for this many election timeouts gives up leadership.
+const DISK_STUCK: u32 = 4;
+/// How many election timeouts another member may take to become the leader.
+const TRANSFER_TIMEOUTS: u32 = 3;
 /// Between two attempts to announce this member's address.
 const ANNOUNCE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,17 +46,8 @@ impl Default for Patience {
 /// Does the background duties for as long as it is polled. `own` is this member's name and address, if it has peers.
 pub(crate) async fn take_care(core: Arc<Core>, own: Option<(String, String)>, patience: Patience) {
     let mut metrics = core.raft.server_metrics();
-    let mut state = State {
-        core,
-        own,
-        patience,
-        voted: false,
-        announced: None,
-        learners: BTreeMap::new(),
-        joint_since: None,
-        refused_since: None,
-        told_of_disk: false,
-    };
+    let mut state =
+        State { core, own, patience, voted: false, announced: None, learners: BTreeMap::new(), joint_since: None };
     loop {
         let leads = state.core.leads();
         {
@@ -92,10 +83,6 @@ struct State {
     /// When this leader first saw each learner.
     learners: BTreeMap<u64, Instant>,
     joint_since: Option<Instant>,
-    /// Since when the disk has refused new writes.
-    refused_since: Option<Instant>,
-    /// So that a failing disk is logged only once.
-    told_of_disk: bool,
 }
 
 impl State {
@@ -113,16 +100,9 @@ impl State {
         if members.len() < 2 {
             return;
         }
-        if self.disk_is_stuck() {
-            if !std::mem::replace(&mut self.told_of_disk, true) {
-                tracing::warn!("disk refuses writes; transferring leadership to another server");
-            }
-            // Tries again after the same delay: the others may be no better off.
-            self.refused_since = None;
-            hand_over(&self.core).await;
+        if self.leave_failing_disk().await {
             return;
         }
-        self.told_of_disk &= self.refused_since.is_some();
         self.finish_half_done().await;
         let newest = members.iter().find(|member| member.leader).and_then(|member| member.matched).unwrap_or(0);
         self.learners.retain(|id, _| members.iter().any(|member| member.id == *id && !member.voter));
@@ -132,15 +112,27 @@ impl State {
         }
     }
 
-    /// Either a write does not finish, or writes are not even started because the disk is full.
-    fn disk_is_stuck(&mut self) -> bool {
-        if self.core.log.admit(0).is_ok() {
-            self.refused_since = None;
-        } else {
-            self.refused_since.get_or_insert_with(Instant::now);
+    /// Transfers leadership if this member's disk is full or hangs and another's does not. Returns true if it did.
+    async fn leave_failing_disk(&self) -> bool {
+        let core = &self.core;
+        let hangs = || core.log.stuck() >= Some(core.timeouts.elections(DISK_STUCK));
+        let trouble = || core.log.problem().or_else(|| hangs().then(|| "a sync does not finish".to_owned()));
+        if trouble().is_none() {
+            return false;
         }
-        let refuses = self.refused_since.is_some_and(|since| since.elapsed() >= DISK_STUCK);
-        refuses || self.core.log.stuck() >= Some(DISK_STUCK)
+        for other in successors(core) {
+            let keeps_up = !hangs() || other.matched > core.log.flushed();
+            if keeps_up
+                && core.has_healthy_disk(other.id).await
+                && let Some(cause) = trouble()
+            {
+                tracing::warn!(cause, to = other.name, "the disk refuses writes; transferring leadership");
+                if transfer(core, other.id).await {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     async fn tend_learner(&self, learner: &Member, since: Instant, newest: u64) {
@@ -207,13 +199,17 @@ impl State {
     }
 }
 
+/// The members that could take over, beginning with the most complete log.
+fn successors(core: &Core) -> Vec<Member> {
+    let mut others = core.members_here();
+    others.retain(|member| member.voter && !member.leader && member.reachable());
+    others.sort_by_key(|member| std::cmp::Reverse(member.matched));
+    others
+}
+
 /// Transfers leadership to another member if possible. Returns true if this member no longer leads.
 pub(crate) async fn hand_over(core: &Core) -> bool {
-    let mut others: Vec<_> =
-        core.members_here().into_iter().filter(|member| member.voter && !member.leader && member.reachable()).collect();
-    // Prefers the member with the most complete log.
-    others.sort_by_key(|member| std::cmp::Reverse(member.matched));
-    for other in others {
+    for other in successors(core) {
         if transfer(core, other.id).await {
             return true;
         }
@@ -234,5 +230,5 @@ pub(crate) async fn transfer(core: &Core, to: u64) -> bool {
             }
         }
     };
-    timeout(TRANSFER_TIMEOUT, other).await.is_ok()
+    timeout(core.timeouts.elections(TRANSFER_TIMEOUTS), other).await.is_ok()
 }

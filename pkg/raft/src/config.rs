@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::log::LogConfig;
+use crate::log::{LogConfig, SyncHistogram};
 use crate::peer::PeerConfig;
+use crate::timing::Timing;
 
 /// Configuration of a member.
 #[derive(Clone, Debug)]
@@ -38,6 +39,10 @@ pub struct Config {
     pub quota_exempt: Vec<Bytes>,
     /// How often the members compare their states.
     pub compare_every: Duration,
+    /// Heartbeats and election timeouts.
+    pub timing: Timing,
+    /// The program's version, which this member reports to the others.
+    pub version: String,
 }
 
 impl Config {
@@ -57,6 +62,8 @@ impl Config {
             quota_bytes: 0,
             quota_exempt: Vec::new(),
             compare_every: Duration::from_secs(5 * 60),
+            timing: Timing::default(),
+            version: String::new(),
         }
     }
 }
@@ -101,6 +108,16 @@ pub enum ProposeError {
 pub struct Statistics {
     /// fdatasync calls of the log.
     pub fsyncs: u64,
+    /// How long the syncs of frames took.
+    pub sync_times: SyncHistogram,
+    /// How often this member missed a leader and asked for an election. Repeated attempts count once.
+    pub elections: u64,
+    /// How many leaders this member has seen take office.
+    pub leader_changes: u64,
+    /// The current election timeout.
+    pub election_timeout: Duration,
+    /// Members that this one cannot connect to.
+    pub unreachable_peers: u64,
     /// Frames (batches of entries) written.
     pub frames: u64,
     /// Bytes written to the log.

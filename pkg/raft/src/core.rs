@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use mvcc::{Outcome, Store};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::{Raft, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -21,10 +22,12 @@ use crate::identity::Identity;
 use crate::integrity::Watchman;
 use crate::log::LogStore;
 use crate::machine::Machine;
-use crate::peer::{Link, Links, forward, wire};
+use crate::peer::{Link, Links, Peers, forward, wire};
 use crate::quota::Quota;
 use crate::rounds::Rounds;
-use crate::types::{LogId, PeerNode, TypeConfig};
+use crate::silence::Silence;
+use crate::timing::Timeouts;
+use crate::types::{LogId, PeerNode, TypeConfig, Vote};
 
 const PERMIT_BYTES: usize = 1024;
 /// How long a write or a membership change waits for a leader.
@@ -61,6 +64,13 @@ pub(crate) struct Core {
     pub(crate) read_rounds: AtomicU64,
     pub(crate) quota: Quota,
     pub(crate) watchman: Arc<Watchman>,
+    pub(crate) timeouts: Arc<Timeouts>,
+    pub(crate) silence: Silence,
+    pub(crate) elections: AtomicU64,
+    pub(crate) leader_changes: AtomicU64,
+    pub(crate) version: String,
+    /// Why this member's server does not serve clients.
+    pub(crate) unready: Mutex<Option<String>>,
 }
 
 /// The member to send a request to.
@@ -79,8 +89,7 @@ impl Core {
         machine: Machine,
         log: LogStore,
         identity: Arc<Identity>,
-        links: Option<Arc<Links>>,
-        watchman: Arc<Watchman>,
+        Peers { links, watchman, timeouts }: Peers,
     ) -> Arc<Self> {
         Arc::new(Self {
             store: machine.store().clone(),
@@ -103,6 +112,12 @@ impl Core {
             read_rounds: AtomicU64::new(0),
             quota: Quota::new(config.quota_bytes, config.quota_exempt.clone()),
             watchman,
+            silence: Silence::new(timeouts.clone()),
+            timeouts,
+            elections: AtomicU64::new(0),
+            leader_changes: AtomicU64::new(0),
+            version: config.version.clone(),
+            unready: Mutex::new(Some("is starting".to_owned())),
         })
     }
 
@@ -112,6 +127,16 @@ impl Core {
 
     pub(crate) fn leader(&self) -> Option<u64> {
         self.raft.server_metrics().borrow_watched().current_leader
+    }
+
+    pub(crate) fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// A member's name for messages.
+    pub(crate) fn name_of(&self, id: u64) -> String {
+        let name = self.nodes().remove(&id).map(|node| node.name);
+        name.filter(|name| !name.is_empty()).unwrap_or_else(|| format!("{id:016x}"))
     }
 
     pub(crate) fn nodes(&self) -> BTreeMap<u64, PeerNode> {
@@ -195,11 +220,7 @@ impl Core {
             return "this server has not been added to a group yet".to_owned();
         }
         let failing = self.links.as_ref().map(|links| links.failing()).unwrap_or_default();
-        let missing: Vec<_> = nodes
-            .iter()
-            .filter(|(id, _)| failing.contains(id))
-            .map(|(id, node)| if node.name.is_empty() { format!("{id:016x}") } else { node.name.clone() })
-            .collect();
+        let missing: Vec<_> = nodes.keys().filter(|id| failing.contains(id)).map(|id| self.name_of(*id)).collect();
         let of = nodes.len();
         match missing.as_slice() {
             [] => format!("no majority of its {of} servers elected one in time"),
@@ -251,7 +272,12 @@ impl Core {
     pub(crate) async fn propose_here(&self, transaction: Bytes) -> Result<(u64, Outcome), ProposeError> {
         self.log.admit(transaction.len() as u64).map_err(ProposeError::Disk)?;
         self.quota.admit(&self.store, &transaction).map_err(ProposeError::NoSpace)?;
-        let rounds = if self.alone.load(Ordering::Acquire) { batch::ROUNDS_ALONE } else { batch::ROUNDS };
+        let alone = self.alone.load(Ordering::Acquire);
+        // The caller can repeat a refused write elsewhere, but not one that waits in the log of a deposed leader.
+        if !alone && self.time_left() == Some(Duration::ZERO) {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        let rounds = if alone { batch::ROUNDS_ALONE } else { batch::ROUNDS };
         let raft = self.raft.clone();
         self.answered(self.batches.propose(transaction, rounds, move |batch| batch::write(raft.clone(), batch))).await
     }
@@ -300,7 +326,16 @@ impl Core {
             let core = self.clone();
             match leader {
                 Leader::Here => Box::pin(async move { core.leader_read_index().await }),
-                Leader::There(link) => Box::pin(async move { core.ask_read_index(&link, deadline).await }),
+                Leader::There(link) => Box::pin(async move {
+                    let mut changes = core.raft.server_metrics();
+                    tokio::select! {
+                        index = core.ask_read_index(&link, deadline) => index,
+                        // A dead leader's connection may last longer than the election.
+                        _ = changes.wait_until(|now| now.current_leader != Some(link.id)) => {
+                            Err(ProposeError::NotLeader { leader: None })
+                        }
+                    }
+                }),
             }
         })
         .await
@@ -308,12 +343,17 @@ impl Core {
 
     /// As the leader, the index that a read beginning now has to wait for. Shared by all concurrent callers.
     pub(crate) async fn leader_read_index(self: &Arc<Self>) -> Result<u64, ProposeError> {
-        let raft = self.raft.clone();
+        // A read would send heartbeats.
+        if self.pauses_heartbeats() {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        let (raft, timeouts) = (self.raft.clone(), self.timeouts.clone());
         let ask = move || {
             let raft = raft.clone();
+            let read_index = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeouts.election());
             async move {
                 // The round runs in its own task, so nobody drops this call half way.
-                match raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+                match raft.get_read_log_id(read_index).await {
                     Ok((read, _)) => Ok(read.index()),
                     // This member does not lead, or no majority confirms it. Nothing was read.
                     Err(RaftError::APIError(error)) => Err(ProposeError::NotLeader { leader: Some(error.to_string()) }),

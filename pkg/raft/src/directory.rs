@@ -10,6 +10,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::disk::is_full;
+
 pub(crate) const MARKER: &str = "FORMAT";
 pub(crate) const LOCK: &str = "LOCK";
 const MAGIC: &str = "coracle-store";
@@ -98,7 +100,7 @@ impl OpenError {
     pub(crate) fn io(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::DiskFull { path, source },
+            _ if is_full(&source) => Self::DiskFull { path, source },
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => Self::Permission { path, source },
             _ => Self::Io { path, source },
         }
@@ -202,8 +204,10 @@ fn take_lock(path: &Path) -> Result<File, OpenError> {
     }
     // The content is for the error message of a second process; the lock itself is the kernel's.
     lock.set_len(0).map_err(io)?;
-    lock.write_all(std::process::id().to_string().as_bytes()).map_err(io)?;
-    Ok(lock)
+    match lock.write_all(std::process::id().to_string().as_bytes()) {
+        Err(error) if !is_full(&error) => Err(io(error)),
+        _ => Ok(lock),
+    }
 }
 
 /// The process that holds the lock, according to the content of the lock file.

@@ -54,6 +54,11 @@ pub trait DiskFile: Debug + Send + Sync + 'static {
     fn sync_data(&self) -> io::Result<()>;
 }
 
+/// Whether an operation failed for lack of space.
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Rewrites a part of a file that an earlier process wrote, to make it durable. A sync alone is not enough: after a
 /// failed sync, the system considers the pages that it could not write clean.
 pub(crate) fn write_again(file: &dyn DiskFile, part: Range<u64>) -> io::Result<()> {

@@ -103,6 +103,12 @@ pub struct StateReport {
     pub digest: Option<Digest>,
     /// The member's own description of what is wrong with it.
     pub problem: Option<String>,
+    /// Why its disk refuses writes at present.
+    pub disk_problem: Option<String>,
+    /// Why its server does not serve clients, as the predicate of a sentence.
+    pub unready: Option<String>,
+    /// Its program's version. Earlier versions report neither this nor the two fields before.
+    pub version: Option<String>,
     /// It has applied all entries that the asker had, but is at an older revision.
     pub(crate) behind: bool,
 }
@@ -203,16 +209,29 @@ impl Core {
             quota_alarm: self.quota.alarm(&self.store),
             digest: None,
             problem: self.watchman.known().problem(),
+            disk_problem: self.log.problem().or_else(|| self.machine.problem()),
+            unready: self.unready.lock().clone(),
+            version: Some(self.version.clone()),
             behind: false,
         }
     }
 
+    /// Whether another member answers and reports no problem with its disk.
+    pub(crate) async fn has_healthy_disk(&self, id: u64) -> bool {
+        let Some(link) = self.links.as_ref().and_then(|links| links.find(id)) else { return false };
+        let report = ask(&link, 0, 0, Instant::now() + self.timeouts.election()).await;
+        report.is_some_and(|report| report.disk_problem.is_none())
+    }
+
+    /// Whether this member should not lead, because another has a better state.
+    pub(crate) fn has_wrong_state(&self) -> bool {
+        let known = self.watchman.known();
+        !known.is_trusted() && !known.unclear && !self.alone.load(Ordering::Acquire)
+    }
+
     /// Transfers leadership, if possible, because this member's state is wrong.
     async fn stand_back(&self) {
-        let known = self.watchman.known();
-        let wrong = !known.is_trusted() && !known.unclear && !self.alone.load(Ordering::Acquire);
-        self.raft.runtime_config().elect(!wrong);
-        if wrong && self.leads() {
+        if self.has_wrong_state() && self.leads() {
             tracing::warn!("transferring leadership to a server with the right state");
             hand_over(self).await;
         }
@@ -292,7 +311,16 @@ mod tests {
 
     fn member(id: u64) -> Member {
         let name = format!("n{id}");
-        Member { id, name, address: String::new(), voter: true, leader: id == 1, silent: None, matched: None }
+        Member {
+            id,
+            name,
+            address: String::new(),
+            voter: true,
+            leader: id == 1,
+            silent: None,
+            silent_max: Member::SILENT_MAX,
+            matched: None,
+        }
     }
 
     /// Digests by number; 0 stands for a different revision, none for a member that does not answer.

@@ -10,8 +10,6 @@ use tokio::time::sleep;
 
 use crate::core::Core;
 
-/// How long a leader counts as one without an answer from a majority. The others elect a new one after 0.3 to 0.6 s.
-const CONFIRMATION: Duration = Duration::from_millis(500);
 /// A single voter needs no confirmation.
 const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -19,7 +17,7 @@ const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) async fn follow(core: Arc<Core>, leads: watch::Sender<bool>) {
     let mut office = core.raft.server_metrics();
     loop {
-        let left = time_left(&core);
+        let left = core.time_left();
         let is_leader = left.is_some_and(|left| !left.is_zero());
         leads.send_if_modified(|value| std::mem::replace(value, is_leader) != is_leader);
         // These metrics change with every write, so only an unconfirmed leader follows them.
@@ -35,16 +33,31 @@ pub(crate) async fn follow(core: Arc<Core>, leads: watch::Sender<bool>) {
     }
 }
 
-/// How long this member leads unless a majority confirms it again; `None` if it is no leader.
-pub(crate) fn time_left(core: &Core) -> Option<Duration> {
-    let metrics = core.raft.metrics();
-    let metrics = metrics.borrow_watched();
-    if metrics.state != ServerState::Leader {
-        return None;
+impl Core {
+    /// How long this member leads unless a majority confirms it again; `None` if it is no leader.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state != ServerState::Leader {
+            return None;
+        }
+        if metrics.membership_config.voter_ids().count() == 1 {
+            return Some(FOREVER);
+        }
+        // The others elect a new leader after about the same time.
+        let limit = self.timeouts.election() + self.timeouts.limits.heartbeat_interval;
+        let confirmed = metrics.last_quorum_acked.map(|at| at.into_inner().elapsed());
+        Some(limit.saturating_sub(confirmed.unwrap_or(limit)))
     }
-    if metrics.membership_config.voter_ids().count() == 1 {
-        return Some(FOREVER);
+
+    /// Whether this leader holds back its heartbeats. Without a majority it does so in turns, so that the few members that
+    /// hear it can help to elect another.
+    pub(crate) fn pauses_heartbeats(&self) -> bool {
+        if self.time_left() != Some(Duration::ZERO) {
+            return false;
+        }
+        let confirmed = self.raft.metrics().borrow_watched().last_quorum_acked.map(|at| at.into_inner().elapsed());
+        let age = confirmed.or_else(|| self.leads_since.lock().map(|since| since.elapsed())).unwrap_or_default();
+        (age.div_duration_f64(self.timeouts.limits.election_timeout_max) as u64) % 2 == 1 && self.hears_a_minority()
     }
-    let confirmed = metrics.last_quorum_acked.map(|at| at.into_inner().elapsed());
-    Some(CONFIRMATION.saturating_sub(confirmed.unwrap_or(CONFIRMATION)))
 }

@@ -20,7 +20,7 @@
 //!
 //! Start reading at [`Node::open`]; then `log` (what is durable and when), `machine` and `checkpoint`; for groups
 //! `core` (finding the leader), `peer` (the network), `members` and `caretaker` (background duties of the leader),
-//! `integrity` and `quota`; [`verify()`] for the files of a stopped server.
+//! `election` and `timing` (timers), `integrity` and `quota`; [`verify()`] for the files of a stopped server.
 //!
 //! # Decisions
 //! - **Own log files, redb only for checkpoints.** redb copies pages: a small durable commit writes 33 KB and takes
@@ -42,11 +42,13 @@
 mod batch;
 mod caretaker;
 mod checkpoint;
+mod checkpointer;
 mod complete;
 mod config;
 mod core;
 mod directory;
 mod disk;
+mod election;
 mod identity;
 mod integrity;
 mod leadership;
@@ -59,7 +61,9 @@ mod overlay;
 mod peer;
 mod quota;
 mod rounds;
+mod silence;
 mod start;
+mod timing;
 mod types;
 mod verify;
 
@@ -70,6 +74,8 @@ pub use config::{Config, ProposeError, Statistics};
 pub use directory::{DataDirectory, OpenError};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use integrity::{Integrity, StateReport};
+pub use log::SyncHistogram;
 pub use node::Node;
 pub use peer::{Member, PEER_SERVER_NAME, PeerConfig};
+pub use timing::Timing;
 pub use verify::{Problem, Verified, verify};

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt as _};
 use mvcc::{Digest, Outcome, Store, Transaction};
@@ -15,10 +15,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::checkpoint::{Changes, Checkpoint, CheckpointError, Loaded, Meta};
+use crate::disk::is_full;
 use crate::types::{Entry, LogId, Membership, Response, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Entries applied under one lock, which blocks readers of the membership and of the applied index.
 const APPLIED_AT_ONCE: usize = 64;
+/// Between two attempts to write a peer's state to a full disk.
+const INSTALL_PAUSE: Duration = Duration::from_secs(2);
 
 /// A handle of the state machine; clones share it.
 #[derive(Clone)]
@@ -40,6 +43,9 @@ struct Shared {
     due_bytes: u64,
     checkpoints: AtomicU64,
     checkpoint_failures: AtomicU64,
+    /// Why the last checkpoint failed, if it did.
+    problem: Mutex<Option<String>>,
+    closed: AtomicBool,
 }
 
 struct State {
@@ -82,6 +88,8 @@ impl Machine {
             due_bytes,
             checkpoints: AtomicU64::new(0),
             checkpoint_failures: AtomicU64::new(0),
+            problem: Mutex::default(),
+            closed: AtomicBool::new(false),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -168,6 +176,7 @@ impl Machine {
             }),
             false => checkpoint.write(&meta, &changes, &snapshot),
         };
+        self.note_outcome(result.as_ref().err());
         let mut state = self.shared.state.lock();
         match result {
             Ok(()) => {
@@ -180,13 +189,49 @@ impl Machine {
                 let newer = std::mem::replace(&mut state.changes, changes);
                 state.changes.extend(newer);
                 state.bytes += bytes;
-                self.shared.checkpoint_failures.fetch_add(1, Ordering::Relaxed);
                 Err(error)
             }
         }
     }
 
+    /// Replaces the checkpoint and the state by a peer's. Blocks on the disk.
+    fn install(&self, stored: Meta, snapshot: &mvcc::Snapshot) -> Result<(), CheckpointError> {
+        let _writing = self.shared.writing.lock();
+        if self.shared.closed.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the store is closed").into());
+        }
+        let result = self.shared.checkpoint.replace(&stored, snapshot);
+        self.note_outcome(result.as_ref().err());
+        result?;
+        let mut state = self.shared.state.lock();
+        self.shared.store.restore_snapshot(snapshot);
+        state.applied = stored.applied;
+        state.change_members(stored.membership.clone());
+        state.changes.clear();
+        state.bytes = 0;
+        state.durable = SnapshotMeta { last_log_id: stored.applied, last_membership: stored.membership };
+        self.shared.applied.send_replace(stored.applied.map_or(0, |log_id| log_id.index()));
+        Ok(())
+    }
+
+    fn note_outcome(&self, error: Option<&CheckpointError>) {
+        self.shared.checkpoint_failures.fetch_add(error.is_some().into(), Ordering::Relaxed);
+        let before = std::mem::replace(&mut *self.shared.problem.lock(), error.map(ToString::to_string));
+        match (before, error) {
+            (None, Some(error)) => tracing::warn!(%error, "cannot write a checkpoint; keeping the log and retrying"),
+            (Some(_), None) => tracing::info!("writing checkpoints works again"),
+            _ => {}
+        }
+    }
+
+    /// Why checkpoints fail at present.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.shared.problem.lock().clone()
+    }
+
     pub(crate) fn close(&self) {
+        let _writing = self.shared.writing.lock();
+        self.shared.closed.store(true, Ordering::Relaxed);
         self.shared.checkpoint.close();
     }
 
@@ -295,28 +340,21 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: mvcc::Snapshot) -> Result<(), io::Error> {
-        let machine = self.clone();
         let stored = Meta {
             applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
             revision: snapshot.revision().get(),
         };
-        let work = tokio::task::spawn_blocking(move || {
-            let _writing = machine.shared.writing.lock();
-            #[cfg(test)]
-            let stored = machine.shared.checkpoint.with_bugs(stored);
-            machine.shared.checkpoint.replace(&stored, &snapshot).map_err(io::Error::other)?;
-            let mut state = machine.shared.state.lock();
-            machine.shared.store.restore_snapshot(&snapshot);
-            state.applied = stored.applied;
-            state.change_members(stored.membership.clone());
-            state.changes.clear();
-            state.bytes = 0;
-            state.durable = SnapshotMeta { last_log_id: stored.applied, last_membership: stored.membership };
-            machine.shared.applied.send_replace(stored.applied.map_or(0, |log_id| log_id.index()));
-            Ok(())
-        });
-        work.await.map_err(io::Error::other)?
+        #[cfg(test)]
+        let stored = self.shared.checkpoint.with_bugs(stored);
+        loop {
+            let (machine, stored, snapshot) = (self.clone(), stored.clone(), snapshot.clone());
+            match tokio::task::spawn_blocking(move || machine.install(stored, &snapshot)).await? {
+                // An error would stop openraft for good.
+                Err(CheckpointError::Io(error)) if is_full(&error) => tokio::time::sleep(INSTALL_PAUSE).await,
+                result => return result.map_err(io::Error::other),
+            }
+        }
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {

@@ -57,15 +57,24 @@ impl Core {
                 } else {
                     own.then_some(Duration::ZERO)
                 },
+                silent_max: Member::SILENT_MAX.max(self.timeouts.election()),
                 matched: if leads && own { metrics.last_log_index } else { matched.filter(|_| leads) },
             }
         };
         metrics.membership_config.nodes().map(describe).collect()
     }
 
+    /// Whether this member is connected to other voters, but to too few for a majority.
+    pub(crate) fn hears_a_minority(&self) -> bool {
+        let failing = self.links.as_ref().map(|links| links.failing()).unwrap_or_default();
+        let voters: Vec<u64> = self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
+        let connected = voters.iter().filter(|id| !failing.contains(id)).count();
+        (2..=voters.len() / 2).contains(&connected)
+    }
+
     /// The members as seen by the leader, or by this member if there is no leader.
     pub(crate) async fn members(self: &Arc<Self>) -> Vec<Member> {
-        let deadline = Instant::now() + LIST_TIMEOUT;
+        let deadline = Instant::now() + LIST_TIMEOUT.max(self.timeouts.election() / 2);
         let asked = self.ask_leader(deadline, |leader| {
             let core = self.clone();
             match leader {
@@ -163,7 +172,7 @@ impl Core {
     async fn give_way(&self, there: &Member, address: &str) -> Result<(), ProposeError> {
         let earlier = !there.voter && there.address == address;
         let led_long = self.leads_since.lock().is_some_and(|since| since.elapsed() > GIVES_WAY_AFTER);
-        let dead = there.silent.map_or(led_long, |silent| silent > GIVES_WAY_AFTER);
+        let dead = there.silent.map_or(led_long, |silent| silent > GIVES_WAY_AFTER.max(there.silent_max));
         if !earlier && (!dead || there.leader) {
             return Err(refuse(format!(
                 "there already is a member named {}, and it answers at {}; remove it first, or give this one another name",
@@ -194,7 +203,7 @@ impl Core {
     /// ago is not enough.
     async fn rest_is_a_majority(&self, without: u64) -> Result<(), ProposeError> {
         let begun = Instant::now();
-        let deadline = begun + SHOW_TIMEOUT;
+        let deadline = begun + SHOW_TIMEOUT.max(self.timeouts.election());
         let answers = |member: &Member| member.leader || member.silent.is_some_and(|silent| silent < begun.elapsed());
         let mut metrics = self.raft.metrics();
         loop {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use mvcc::{Outcome, Store, Transaction};
-use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -13,18 +12,20 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::caretaker::{self, Patience, take_care};
+use crate::checkpointer::{checkpoint, keep_checkpointing};
 use crate::complete::complete;
 use crate::config::{Config, ProposeError, Statistics};
 use crate::core::Core;
 use crate::directory::{DataDirectory, OpenError, unlikely_twice};
 use crate::disk::{Disk, RealDisk};
+use crate::election::run_timers;
 use crate::identity::Identity;
-use crate::integrity::{Integrity, StateReport, Watchman, keep_watch};
-use crate::leadership::{self, time_left};
-use crate::machine::Machine;
+use crate::integrity::{Integrity, StateReport, keep_watch};
+use crate::leadership;
 use crate::members::Change;
 use crate::peer::{Dial, Links, Member, Peers, Server, Service, Tcp};
 use crate::start::{become_ready, form, load, not_ready, start_raft};
+use crate::timing::Timeouts;
 use crate::types::TypeConfig;
 
 /// A running member. Dropping it does not stop it; [`shutdown`](Self::shutdown) does.
@@ -89,15 +90,15 @@ impl Node {
             loading.await.map_err(|error| not_ready(&config.data_dir, &error))??
         };
         let loaded = started.elapsed();
-        let links = config.peers.as_ref().map(|peers| Links::new(&peers.client, dial, identity.clone()));
-        let watchman = Arc::new(Watchman::default());
-        let peers = Peers { links: links.clone(), watchman: watchman.clone() };
-        let raft = start_raft(&config, identity.id(), peers, log.clone(), machine.clone()).await?;
-        let core = Core::new(&config, raft, machine, log, identity, links, watchman);
+        let timeouts = Arc::new(Timeouts::new(config.timing));
+        let links =
+            config.peers.as_ref().map(|peers| Links::new(&peers.client, dial, identity.clone(), timeouts.clone()));
+        let peers = Peers { links, watchman: Arc::default(), timeouts };
+        let raft = start_raft(&config, identity.id(), peers.clone(), log.clone(), machine.clone()).await?;
+        let core = Core::new(&config, raft, machine, log, identity, peers);
         let server = config.peers.as_ref().map(|peers| Server::start(peers, Service::new(core.clone())));
         let node = Self { core, server, tasks: Mutex::default(), directory: Mutex::new(directory) };
         node.follow_membership();
-        node.checkpoint_behind();
         node.look_after(&config, patience);
         let core = &node.core;
         let ready = tokio::select! {
@@ -201,10 +202,10 @@ impl Node {
         self.core.leader()
     }
 
-    /// Follows whether this member leads. A leader that no majority answers any more stops being one after half a
-    /// second. The channel closes when the member stops.
+    /// Follows whether this member leads. A leader that no majority answers any more stops being one after an
+    /// election timeout. The channel closes when the member stops.
     pub fn leadership(&self) -> watch::Receiver<bool> {
-        let (sender, receiver) = watch::channel(time_left(&self.core).is_some_and(|left| !left.is_zero()));
+        let (sender, receiver) = watch::channel(self.core.time_left().is_some_and(|left| !left.is_zero()));
         self.tasks.lock().push(tokio::spawn(leadership::follow(self.core.clone(), sender)));
         receiver
     }
@@ -259,6 +260,11 @@ impl Node {
         self.core.quota.alarm(&self.core.store)
     }
 
+    /// Sets [`StateReport::unready`]. A member begins with "is starting".
+    pub fn set_unready(&self, reason: Option<&str>) {
+        *self.core.unready.lock() = reason.map(str::to_owned);
+    }
+
     /// Counters and sizes.
     pub fn statistics(&self) -> Statistics {
         let core = &self.core;
@@ -266,6 +272,11 @@ impl Node {
         let (checkpoints, checkpoint_failures) = core.machine.checkpoints();
         Statistics {
             fsyncs: counters.fsyncs.load(Ordering::Relaxed),
+            sync_times: counters.sync_times.histogram(),
+            elections: core.elections.load(Ordering::Relaxed),
+            leader_changes: core.leader_changes.load(Ordering::Relaxed),
+            election_timeout: core.timeouts.election(),
+            unreachable_peers: core.links.as_ref().map_or(0, |links| links.failing().len() as u64),
             frames: counters.frames.load(Ordering::Relaxed),
             log_bytes: counters.bytes.load(Ordering::Relaxed),
             log_failures: counters.failures.load(Ordering::Relaxed),
@@ -282,7 +293,7 @@ impl Node {
 
     /// Writes a checkpoint now, so that the next start has no log to replay.
     pub async fn checkpoint(&self) -> Result<(), String> {
-        checkpoint(&self.core.machine, &self.core.raft).await
+        checkpoint(&self.core).await
     }
 
     /// Stops the member. If it leads, another one takes over first. Everything acknowledged is already durable; the
@@ -317,6 +328,9 @@ impl Node {
             // closed first.
             () = self.give_up_failing_log() => {}
         }
+        if let Some(links) = &self.core.links {
+            links.close();
+        }
         self.core.store.close();
         let (machine, log) = (self.core.machine.clone(), self.core.log.clone());
         let closing = tokio::task::spawn_blocking(move || {
@@ -343,7 +357,7 @@ impl Node {
         std::future::pending().await
     }
 
-    /// Runs openraft's timers only while there are other members; a group of one needs none.
+    /// Keeps what depends on the membership up to date.
     fn follow_membership(&self) {
         let core = self.core.clone();
         let mut metrics = core.raft.server_metrics();
@@ -352,8 +366,6 @@ impl Node {
             core.identity.note_listed(core.listed());
             let alone = nodes.len() == 1 && nodes.contains_key(&core.identity.id());
             core.alone.store(alone, Ordering::Release);
-            // The last member left after the leader's departure has to elect itself first.
-            core.raft.runtime_config().tick(nodes.len() > 1 || nodes.len() == 1 && !core.leads());
             if let Some(links) = &core.links {
                 links.follow(&nodes);
             }
@@ -370,37 +382,10 @@ impl Node {
         let own = config.peers.as_ref().map(|peers| (peers.name.clone(), peers.advertise.clone()));
         let care = tokio::spawn(take_care(self.core.clone(), own, patience));
         let watch = tokio::spawn(keep_watch(self.core.clone(), config.compare_every));
-        self.tasks.lock().extend([care, watch]);
+        let timers = tokio::spawn(run_timers(self.core.clone()));
+        let checkpoints = tokio::spawn(keep_checkpointing(self.core.clone()));
+        self.tasks.lock().extend([care, watch, timers, checkpoints]);
     }
-
-    fn checkpoint_behind(&self) {
-        let (machine, raft) = (self.core.machine.clone(), self.core.raft.clone());
-        self.tasks.lock().push(tokio::spawn(async move {
-            let mut wait = Duration::from_secs(1);
-            loop {
-                machine.checkpoint_due().await;
-                while let Err(error) = checkpoint(&machine, &raft).await {
-                    tracing::warn!(error, "cannot write a checkpoint, retrying; keeping the log until then");
-                    tokio::time::sleep(wait).await;
-                    wait = (wait * 2).min(Duration::from_secs(60));
-                }
-                wait = Duration::from_secs(1);
-            }
-        }));
-    }
-}
-
-/// Writes a checkpoint and lets openraft drop the log before it.
-async fn checkpoint(machine: &Machine, raft: &Raft<TypeConfig, Machine>) -> Result<(), String> {
-    let writing = machine.clone();
-    let written = tokio::task::spawn_blocking(move || writing.write_checkpoint()).await;
-    let written = written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-    if written {
-        let raft = raft.clone();
-        let telling = complete(async move { raft.trigger().snapshot().await });
-        telling.await.map_err(|error| error.to_string())?;
-    }
-    Ok(())
 }
 
 /// Forms a group of one at the first start, and waits until a group of one is ready at every start.

@@ -18,13 +18,6 @@ use crate::machine::Machine;
 use crate::peer::Peers;
 use crate::types::{PeerNode, TypeConfig};
 
-/// Milliseconds between two heartbeats.
-const HEARTBEAT: u64 = 80;
-/// A follower that hears nothing waits for the leader's lease, which lasts `ELECTION_MAX`, and then for a random time
-/// between both values. So a dead leader is noticed after 0.3 to 0.6 s. If two followers notice at the same moment and
-/// split the votes, it takes one more random delay.
-const ELECTION_MIN: u64 = 100;
-const ELECTION_MAX: u64 = 300;
 /// Delays before a peer is retried, in openraft's notation.
 const BACKOFF: &str = "25ms 50ms 100ms ...500ms";
 
@@ -104,21 +97,21 @@ pub(crate) async fn start_raft(
     log: LogStore,
     machine: Machine,
 ) -> Result<Raft<TypeConfig, Machine>, OpenError> {
+    let limit = config.timing.election_timeout_max.as_millis() as u64;
     let raft_config = openraft::Config {
         cluster_name: "coracle".to_owned(),
-        heartbeat_interval: HEARTBEAT,
-        election_timeout_min: ELECTION_MIN,
-        election_timeout_max: ELECTION_MAX,
-        // A leader that hears from no majority stops its heartbeats, so that members that can hear it but not answer
-        // elect another.
-        quorum_loss_probe_interval: Some(2 * ELECTION_MAX),
+        // With the timers off, these are the limits for the answer to a heartbeat, for the answer to a vote request,
+        // and for the age of a leader's last confirmation. openraft wants them in ascending order.
+        heartbeat_interval: limit,
+        election_timeout_min: limit + 1,
+        election_timeout_max: limit + 2,
+        // A follower that returns with an earlier copy of its disk gets the missing entries again.
+        allow_log_reversion: Some(true),
         // Checkpoints depend on the size of the log, not on openraft's count of entries.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: config.entries_kept,
-        // Enabled when there are peers.
+        // The module `election` has the timers.
         enable_tick: false,
-        // With pre-votes, a follower that was merely too busy to hear heartbeats does not depose the leader.
-        enable_pre_vote: Some(true),
         backoff: BACKOFF.to_owned(),
         // A restarted leader has to be elected again, because its log does not say which entries were committed: until
         // a new term has its first entry, reads could be outdated. A single member elects itself at once.

@@ -44,8 +44,8 @@ impl Storage {
         self.node().leader()
     }
 
-    /// Follows whether this server leads. A leader that no majority answers any more stops being one after half a
-    /// second. The channel closes when the store does.
+    /// Follows whether this server leads. A leader that no majority answers any more stops being one after an
+    /// election timeout. The channel closes when the store does.
     pub fn leadership(&self) -> watch::Receiver<bool> {
         self.node().leadership()
     }
@@ -54,6 +54,11 @@ impl Storage {
     /// leads.
     pub async fn hand_over(&self) -> bool {
         self.node().hand_over().await
+    }
+
+    /// Sets what this server reports as [`StateReport::unready`](crate::StateReport::unready).
+    pub fn set_unready(&self, reason: Option<&str>) {
+        self.node().set_unready(reason);
     }
 
     /// Whether this server is the only one. Then its state is always the newest, and [`Self::read_barrier`] is free.

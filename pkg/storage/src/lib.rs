@@ -29,7 +29,9 @@ pub use attributes::{Attributes, StoredAttributes};
 pub use list::{At, ListOptions, Page, Predicate};
 pub use mvcc::{EventKind, Revision};
 pub use object::{NewObject, StoredObject};
-pub use raft::{Integrity, Member, OpenError, PEER_SERVER_NAME, PeerConfig, Problem, StateReport, Verified, verify};
+pub use raft::{
+    Integrity, Member, OpenError, PEER_SERVER_NAME, PeerConfig, Problem, StateReport, Timing, Verified, verify,
+};
 pub use resource_version::{InvalidResourceVersion, ResourceVersion};
 pub use storage::{Config, Statistics, Storage, StorageError};
 pub use update::{Change, Companion, Outcome, UpdateError};

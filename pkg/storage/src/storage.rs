@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mvcc::{Choice, Operation, OutOfRange, Precondition, Revision, Store, Transaction};
-use raft::{Node, OpenError, PeerConfig, ProposeError};
+use raft::{Node, OpenError, PeerConfig, ProposeError, Timing};
 
 use crate::{At, Companion, ListOptions, NewObject, Page, StoredAttributes, StoredObject, Watch, list};
 
@@ -37,6 +37,10 @@ pub struct Config {
     pub quota_bytes: u64,
     /// Keys with one of these prefixes may still be written beyond the limit, within a reserve.
     pub quota_exempt: Vec<String>,
+    /// Heartbeats and election timeouts.
+    pub timing: Timing,
+    /// The program's version, which this server reports to the others.
+    pub version: String,
 }
 
 impl Config {
@@ -53,6 +57,8 @@ impl Config {
             join: false,
             quota_bytes: 0,
             quota_exempt: Vec::new(),
+            timing: Timing::default(),
+            version: String::new(),
         }
     }
 }
@@ -156,6 +162,8 @@ impl Storage {
         }
         node.peers = config.peers;
         node.join = config.join;
+        node.timing = config.timing;
+        node.version = config.version;
         node.quota_bytes = config.quota_bytes;
         node.quota_exempt = config.quota_exempt.into_iter().map(Bytes::from).collect();
         let node = Node::open(node).await?;

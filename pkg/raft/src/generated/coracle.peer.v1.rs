@@ -322,6 +322,15 @@ pub struct StateReply {
     /// What it knows to be wrong with its own state.
     #[prost(string, tag = "15")]
     pub problem: ::prost::alloc::string::String,
+    /// Why its disk refuses writes at present.
+    #[prost(string, optional, tag = "16")]
+    pub disk_problem: ::core::option::Option<::prost::alloc::string::String>,
+    /// Why its server does not serve clients.
+    #[prost(string, optional, tag = "17")]
+    pub unready: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent in earlier versions, as are the two fields before.
+    #[prost(string, optional, tag = "18")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}
@@ -349,6 +358,9 @@ pub struct Member {
     pub silent_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "7")]
     pub matched: ::core::option::Option<u64>,
+    /// Up to this silence the member counts as reachable; absent in earlier versions.
+    #[prost(uint64, optional, tag = "8")]
+    pub silent_max_ms: ::core::option::Option<u64>,
 }
 /// Generated client implementations.
 pub mod peer_client {

@@ -11,6 +11,7 @@ mod job;
 mod recovery;
 mod segment;
 mod spare;
+mod sync_times;
 mod writer;
 
 use std::collections::VecDeque;
@@ -35,6 +36,8 @@ pub(crate) use frame::{get_entry, put_entry};
 pub(crate) use inspect::{Contents, inspect, segment_id};
 use job::Job;
 pub(crate) use recovery::LogDamage;
+pub use sync_times::SyncHistogram;
+use sync_times::SyncTimes;
 use writer::Writer;
 
 /// Sizes of the log.
@@ -59,6 +62,7 @@ pub(crate) struct Counters {
     pub(crate) frames: AtomicU64,
     pub(crate) bytes: AtomicU64,
     pub(crate) failures: AtomicU64,
+    pub(crate) sync_times: SyncTimes,
 }
 
 /// Limit for entries sent to a peer in one message, unless a single one is larger.
@@ -217,6 +221,16 @@ impl LogStore {
     /// Checks whether the log can accept `bytes` more; the error says why not.
     pub(crate) fn admit(&self, bytes: u64) -> Result<(), String> {
         self.writer.admit(bytes)
+    }
+
+    /// Why the log cannot grow at present. Its current segment may still have room.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.admit(self.shared.config.segment_bytes).err()
+    }
+
+    /// The index of the newest entry on disk.
+    pub(crate) fn flushed(&self) -> Option<u64> {
+        self.shared.state.lock().flushed.map(|log_id| log_id.index())
     }
 
     /// How long the disk has been busy with the current write, failed attempts included; none if nothing is being

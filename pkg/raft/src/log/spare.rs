@@ -11,8 +11,8 @@ use super::Segment;
 use super::segment;
 use crate::disk::{Disk, DiskFile};
 
-/// While the disk is full, a refused write triggers another attempt at most this often.
-const RETRY: Duration = Duration::from_millis(500);
+/// Between two attempts while the disk is full.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Spares {
     disk: Arc<dyn Disk>,
@@ -64,20 +64,22 @@ impl Spares {
         }
     }
 
-    /// Tries again after a failure. Callers that want to write see the result.
+    /// Tries again if the last attempt failed a while ago.
     pub(super) fn retry(&self) {
-        if self.state.lock().failure.is_some() {
+        let due = |state: &State| state.failure.is_some() && state.tried.is_none_or(|tried| tried.elapsed() >= RETRY);
+        if due(&self.state.lock()) {
             // The state keeps the error.
             let _ = self.make(self.bytes);
         }
     }
 
-    /// Why the last attempt to create a spare failed, if it did, and whether it is time to try again.
-    pub(super) fn failure(&self) -> Option<(String, bool)> {
-        let state = self.state.lock();
-        let failure = state.failure.as_ref().filter(|_| state.ready.is_none())?;
-        let again = !state.in_work && state.tried.is_none_or(|tried| tried.elapsed() > RETRY);
-        Some((failure.to_string(), again))
+    pub(super) fn is_ready(&self) -> bool {
+        self.state.lock().ready.is_some()
+    }
+
+    /// Why the last attempt to create a spare failed, if it did.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.state.lock().failure.as_ref().map(ToString::to_string)
     }
 
     /// Accepts unneeded segments: one becomes the spare, the others are removed.
@@ -115,11 +117,11 @@ impl Spares {
                 return Ok(());
             }
             state.in_work = true;
-            state.tried = Some(Instant::now());
         }
         let made = segment::prepare_spare(&*self.disk, bytes);
         let mut state = self.state.lock();
         state.in_work = false;
+        state.tried = Some(Instant::now());
         self.changed.notify_all();
         match made {
             Ok(file) => {

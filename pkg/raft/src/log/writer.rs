@@ -14,7 +14,7 @@ use super::frame::{FrameBuilder, Record};
 use super::job::{Completions, Job, add};
 use super::recovery::Position;
 use super::segment::{self, SPARE};
-use super::spare::Spares;
+use super::spare::{self, Spares};
 use super::{Counters, FrameIndex, Segment, Shared, closed};
 use crate::disk::{Disk, DiskFile};
 use crate::types::Vote;
@@ -99,12 +99,7 @@ impl Writer {
         if remaining > bytes + RESERVED_BYTES {
             return Ok(());
         }
-        let Some((failure, again)) = self.spares.failure() else { return Ok(()) };
-        if again {
-            // The writer creates spares; waking it costs nothing.
-            self.queue.changed.notify_one();
-        }
-        Err(failure)
+        self.spares.failure().map_or(Ok(()), Err)
     }
 
     /// How long the current frame has been on its way to disk.
@@ -190,21 +185,21 @@ impl Run {
 
     /// Waits for jobs; `None` when none are left and the log is closed.
     fn next_jobs(&mut self) -> Option<VecDeque<Job>> {
-        let queue = self.queue.clone();
-        let mut state = queue.state.lock();
         loop {
+            self.spares.retry();
+            let has_spare = self.spares.is_ready();
+            let mut state = self.queue.state.lock();
             if !state.jobs.iter().all(Job::is_lazy) {
                 return Some(std::mem::take(&mut state.jobs));
             }
             if state.stop {
                 return None;
             }
-            queue.changed.wait(&mut state);
-            // Somebody wants to write while the disk is full, so a spare is needed.
-            if state.jobs.iter().all(Job::is_lazy) && !state.stop {
-                drop(state);
-                self.spares.retry();
-                state = queue.state.lock();
+            if has_spare {
+                self.queue.changed.wait(&mut state);
+            } else {
+                // No event tells that a full disk has space again.
+                let _ = self.queue.changed.wait_for(&mut state, spare::RETRY);
             }
         }
     }
@@ -310,8 +305,10 @@ impl Run {
             *bytes = builder.finish(segment, self.position.number);
         }
         let offset = self.position.offset.unwrap_or(0);
+        let begun = Instant::now();
         file.write_at(offset, bytes)?;
         file.sync_data()?;
+        self.shared.counters.sync_times.record(begun.elapsed());
         self.position.offset = Some(offset + bytes.len() as u64);
         self.position.number += 1;
         Counters::add(&self.shared.counters.fsyncs, 1);

@@ -3,7 +3,8 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -12,23 +13,23 @@ use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::time::timeout;
 
 use super::links::{Link, Links};
 use super::{snapshot, wire};
 use crate::integrity::Watchman;
+use crate::timing::Timeouts;
 use crate::types::{PeerNode, Snapshot, TypeConfig, Vote};
 
-/// Time limit for calls that are answered at once, such as votes.
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// Connects to members. In a group of one there are no links and every peer is unreachable, which does not matter.
+#[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) links: Option<Arc<Links>>,
     pub(crate) watchman: Arc<Watchman>,
+    pub(crate) timeouts: Arc<Timeouts>,
 }
 
 /// One member. Its link is looked up for each request, because openraft keeps this value for long and the address may
@@ -37,12 +38,28 @@ pub(crate) struct Peer {
     id: u64,
     links: Option<Arc<Links>>,
     watchman: Arc<Watchman>,
+    timeouts: Arc<Timeouts>,
+    /// How many entries the member has confirmed through this value.
+    confirmed: Arc<AtomicU64>,
 }
 
 type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 fn unreachable(error: &io::Error) -> Unreachable<TypeConfig> {
     Unreachable::new(error)
+}
+
+fn warn_of_lost_entries(link: &Link, confirmed: &AtomicU64, result: &StreamAppendResult<TypeConfig>) {
+    match result {
+        Ok(last) => confirmed.store(last.map_or(0, |last| last.index() + 1), Ordering::Relaxed),
+        Err(StreamAppendError::Conflict(missing)) if missing.index() < confirmed.swap(0, Ordering::Relaxed) => {
+            tracing::warn!(
+                address = link.address,
+                "a server has lost entries that it had confirmed; sending them again. Was its disk rolled back?"
+            );
+        }
+        Err(_) => {}
+    }
 }
 
 impl Peer {
@@ -62,17 +79,25 @@ impl Peer {
         // openraft pauses after a failure when it is asked for the next request, so that has to come first.
         let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
         let link = self.link()?;
+        let mut client = link.client().await?;
+        let mut begun = Some(Instant::now());
         let opening = async {
-            let mut client = link.client().await?;
             let requests = stream::iter([first]).chain(requests).map(|request| wire::append_request(&request));
             client.append(link.request(requests)).await.map_err(|status| link.failed(&status))
         };
-        let replies = timeout(CALL_TIMEOUT, opening).await??.into_inner();
+        let replies = timeout(self.timeouts.limits.election_timeout_max, opening).await??.into_inner();
+        let (timeouts, confirmed) = (self.timeouts.clone(), self.confirmed.clone());
         let read = move |reply| {
             let read = match reply {
                 Ok(reply) => wire::read_append_reply(reply).map_err(io::Error::other),
                 Err(status) => Err(link.failed(&status)),
             };
+            if let Ok(result) = &read {
+                if let Some(begun) = begun.take() {
+                    timeouts.observe(begun.elapsed());
+                }
+                warn_of_lost_entries(&link, &confirmed, result);
+            }
             read.map_err(|error| RPCError::Unreachable(unreachable(&error)))
         };
         Ok(replies.map(read).boxed())
@@ -80,11 +105,13 @@ impl Peer {
 
     async fn ask(&self, pre: bool, request: VoteRequest<TypeConfig>) -> io::Result<VoteResponse<TypeConfig>> {
         let link = self.link()?;
-        let asking = async {
-            let request = link.request(wire::vote_request(&request, pre));
-            link.client().await?.vote(request).await.map_err(|status| link.failed(&status))
-        };
-        wire::read_vote_reply(timeout(CALL_TIMEOUT, asking).await??.into_inner()).map_err(io::Error::other)
+        let mut client = link.client().await?;
+        let begun = Instant::now();
+        // openraft limits the time of this call, and of a transfer.
+        let reply = client.vote(link.request(wire::vote_request(&request, pre))).await;
+        let reply = reply.map_err(|status| link.failed(&status))?;
+        self.timeouts.observe(begun.elapsed());
+        wire::read_vote_reply(reply.into_inner()).map_err(io::Error::other)
     }
 }
 
@@ -97,7 +124,13 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
         {
             links.get(target, &node.address);
         }
-        Peer { id: target, links: self.links.clone(), watchman: self.watchman.clone() }
+        Peer {
+            id: target,
+            links: self.links.clone(),
+            watchman: self.watchman.clone(),
+            timeouts: self.timeouts.clone(),
+            confirmed: Arc::default(),
+        }
     }
 }
 
@@ -176,8 +209,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let message = link.request(wire::transfer_request(&request));
             link.client().await?.transfer_leadership(message).await.map_err(|status| link.failed(&status))
         };
-        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let reply = timeout(CALL_TIMEOUT, asking).await.map_err(late).flatten().map_err(|error| unreachable(&error))?;
+        let reply = asking.await.map_err(|error| unreachable(&error))?;
         if reply.get_ref().refused.is_empty() {
             return Ok(Ok(()));
         }

@@ -6,6 +6,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -23,19 +24,18 @@ use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 
 use super::proto::peer_client::PeerClient;
+use super::watchdog::{PING_INTERVAL, Watchdog};
 use super::{
     CLUSTER, CONNECTION_WINDOW, FROM, LISTED, MESSAGE_BYTES_MAX, PEER_SERVER_NAME, REMOVED, REPLACED, STREAM_WINDOW,
     TO, wire,
 };
 use crate::batch::Batches;
 use crate::identity::Identity;
+use crate::timing::Timeouts;
 use crate::types::PeerNode;
 
-/// How long connecting may take, including TLS.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A peer that does not answer pings for this long is considered dead. Pings are sent only while a request is pending.
-const PING_INTERVAL: Duration = Duration::from_millis(300);
-const PING_TIMEOUT: Duration = Duration::from_millis(500);
+/// The least time that a peer's kernel gets to accept a connection.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delays between attempts to connect, doubled each time.
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
@@ -90,14 +90,20 @@ pub(crate) struct Links {
     dial: Arc<dyn Dial>,
     tls: TlsConnector,
     identity: Arc<Identity>,
+    timeouts: Arc<Timeouts>,
     links: Mutex<HashMap<u64, Arc<Link>>>,
 }
 
 impl Links {
-    pub(crate) fn new(client: &rustls::ClientConfig, dial: Arc<dyn Dial>, identity: Arc<Identity>) -> Arc<Self> {
+    pub(crate) fn new(
+        client: &rustls::ClientConfig,
+        dial: Arc<dyn Dial>,
+        identity: Arc<Identity>,
+        timeouts: Arc<Timeouts>,
+    ) -> Arc<Self> {
         let mut tls = client.clone();
         tls.alpn_protocols = vec![b"h2".to_vec()];
-        Arc::new(Self { dial, tls: TlsConnector::from(Arc::new(tls)), identity, links: Mutex::default() })
+        Arc::new(Self { dial, tls: TlsConnector::from(Arc::new(tls)), identity, timeouts, links: Mutex::default() })
     }
 
     /// The link to a member at an address. If the address has changed, this is a new link.
@@ -112,6 +118,7 @@ impl Links {
             links: self.clone(),
             writes: Arc::default(),
             state: Arc::default(),
+            failing: AtomicBool::new(false),
         };
         let link = Arc::new(link);
         links.insert(id, link.clone());
@@ -131,10 +138,26 @@ impl Links {
         }
     }
 
+    /// Drops all connections.
+    pub(crate) fn close(&self) {
+        self.links.lock().clear();
+    }
+
+    /// Opens the missing connections in the background, so that an election need not wait for them.
+    pub(crate) fn keep_connected(&self) {
+        for link in self.links.lock().values() {
+            if let Ok(mut state) = link.state.clone().try_lock_owned()
+                && state.outcome().is_none()
+            {
+                let link = link.clone();
+                tokio::spawn(async move { link.reconnect(&mut state).await });
+            }
+        }
+    }
+
     /// The members whose last connection attempt failed.
     pub(crate) fn failing(&self) -> Vec<u64> {
-        let failing = |link: &Arc<Link>| link.state.try_lock().is_ok_and(|state| state.failure.is_some());
-        self.links.lock().iter().filter(|(_, link)| failing(link)).map(|(id, _)| *id).collect()
+        self.links.lock().values().filter(|link| link.failing.load(Ordering::Relaxed)).map(|link| link.id).collect()
     }
 
     /// Resets the retry delay for a member that has just contacted this one.
@@ -151,8 +174,10 @@ impl Links {
 
 /// The connection to one peer.
 pub(crate) struct Link {
-    id: u64,
-    address: String,
+    pub(crate) id: u64,
+    pub(super) address: String,
+    /// Whether the last attempt to connect failed.
+    failing: AtomicBool,
     links: Arc<Links>,
     /// Writes on their way to this peer.
     pub(crate) writes: Arc<Batches>,
@@ -167,6 +192,17 @@ struct State {
     failure: Option<Failure>,
 }
 
+impl State {
+    /// The result of the last attempt to connect; none if it is time for another.
+    fn outcome(&self) -> Option<io::Result<&Channel>> {
+        if let Some(channel) = self.channel.as_ref().filter(|channel| !channel.0.is_closed()) {
+            return Some(Ok(channel));
+        }
+        let failure = self.failure.as_ref().filter(|failure| Instant::now() < failure.until)?;
+        Some(Err(io::Error::new(io::ErrorKind::NotConnected, failure.text.clone())))
+    }
+}
+
 struct Failure {
     text: String,
     pause: Duration,
@@ -176,13 +212,14 @@ struct Failure {
 impl Link {
     /// A client on the shared connection, which is opened if necessary. If this fails, nothing was sent.
     pub(crate) async fn client(self: &Arc<Self>) -> io::Result<Client> {
+        let connected = timeout(self.links.timeouts.election(), self.wait_for_client()).await;
+        connected.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("{} does not answer", self.address)))?
+    }
+
+    async fn wait_for_client(self: &Arc<Self>) -> io::Result<Client> {
         let mut state = self.state.clone().lock_owned().await;
-        if let Some(channel) = state.channel.as_ref().filter(|channel| !channel.0.is_closed()) {
-            return Ok(client(channel.clone()));
-        }
-        state.channel = None;
-        if let Some(failure) = state.failure.as_ref().filter(|failure| Instant::now() < failure.until) {
-            return Err(io::Error::new(io::ErrorKind::NotConnected, failure.text.clone()));
+        if let Some(outcome) = state.outcome() {
+            return outcome.map(|channel| client(channel.clone()));
         }
         // Connects in a task of its own: the caller may have less time than that takes, and the next caller benefits.
         let link = self.clone();
@@ -191,7 +228,13 @@ impl Link {
     }
 
     async fn reconnect(&self, state: &mut State) -> io::Result<Client> {
-        match self.connect().await {
+        let connected = self.connect().await;
+        match (&connected, self.failing.swap(connected.is_err(), Ordering::Relaxed)) {
+            (Err(error), false) => tracing::warn!(address = self.address, %error, "cannot connect to another server"),
+            (Ok(_), true) => tracing::info!(address = self.address, "connected to the other server again"),
+            _ => {}
+        }
+        match connected {
             Ok(channel) => {
                 state.channel = Some(channel.clone());
                 state.failure = None;
@@ -211,23 +254,34 @@ impl Link {
         Ok(client(self.connect().await?))
     }
 
-    async fn connect(&self) -> io::Result<Channel> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer");
-        timeout(CONNECT_TIMEOUT, self.open()).await.map_err(late)?
-    }
-
-    async fn open(&self) -> io::Result<Channel> {
+    /// Opens a plain connection, which the peer's kernel accepts or refuses.
+    pub(crate) async fn dial(&self) -> io::Result<Box<dyn Io>> {
         if self.address.is_empty() {
             return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "its address is not known"));
         }
-        let stream = self.links.dial.dial(self.id, &self.address).await?;
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer");
+        let limit = DIAL_TIMEOUT.max(self.links.timeouts.election() / 2);
+        timeout(limit, self.links.dial.dial(self.id, &self.address)).await.map_err(late)?
+    }
+
+    async fn connect(&self) -> io::Result<Channel> {
+        let timeouts = &self.links.timeouts;
+        let limit = timeouts.limits.election_timeout_max;
+        let begun = Instant::now();
+        let stream = self.dial().await?;
+        let dialed = begun.elapsed();
         let name = ServerName::try_from(PEER_SERVER_NAME).map_err(io::Error::other)?;
-        let stream = self.links.tls.connect(name, stream).await?;
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "its port is open, but its process does not answer");
+        let stream = timeout(limit, self.links.tls.connect(name, stream)).await.map_err(late)??;
+        // Both steps take a round trip. The longer one may include the end of an outage.
+        timeouts.observe(dialed.min(begun.elapsed() - dialed));
+        let stream = Watchdog::new(stream, timeouts.clone());
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_timeout(limit)
+            .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;

@@ -1,6 +1,6 @@
 //! Communication between the members of a group: gRPC over TLS, with certificates on both sides.
 //!
-//! [`Links`] holds one connection to each peer. It is opened when first needed and reopened after a failure, with
+//! [`Links`] holds one connection to each peer. It stays open, and is reopened after a failure with
 //! growing delays. HTTP/2 multiplexes everything: entries go in one long stream with its own flow control; heartbeats,
 //! votes and forwarded writes are separate calls. If the log no longer reaches back to what a member needs, the state
 //! is sent over a second connection, so that it does not delay heartbeats. The stream windows limit how much can queue
@@ -14,6 +14,7 @@ mod links;
 mod server;
 mod service;
 mod snapshot;
+mod watchdog;
 pub(crate) mod wire;
 
 use std::fmt;
@@ -84,17 +85,19 @@ pub struct Member {
     pub leader: bool,
     /// Time since its last answer to the leader; none if it never answered or there is no leader.
     pub silent: Option<Duration>,
+    /// It counts as reachable for this long after its last answer.
+    pub(crate) silent_max: Duration,
     /// The newest log entry that the leader knows it to have.
     pub matched: Option<u64>,
 }
 
 impl Member {
-    /// A member counts as reachable for this long after its last answer.
-    pub const SILENT_MAX: Duration = Duration::from_secs(1);
+    /// The least value of `silent_max`, and that of leaders of earlier versions.
+    pub(crate) const SILENT_MAX: Duration = Duration::from_secs(1);
 
     /// Whether it is known to be in contact with the leader.
     pub fn reachable(&self) -> bool {
-        self.leader || self.silent.is_some_and(|silent| silent <= Self::SILENT_MAX)
+        self.leader || self.silent.is_some_and(|silent| silent <= self.silent_max)
     }
 }
 

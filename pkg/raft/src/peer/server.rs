@@ -1,5 +1,6 @@
 //! Listens for other members.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +80,8 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, service: Service) {
     let _ = stream.set_nodelay(true);
     let stream = match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
+        // Somebody only checked whether the port is open.
+        Ok(Err(error)) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => return,
         Ok(Err(error)) => return tracing::warn!(%error, from, "refused a connection to the store"),
         Err(_) => return tracing::warn!(from, "a connection to the store did not finish its TLS handshake in time"),
     };

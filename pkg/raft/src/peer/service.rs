@@ -177,6 +177,12 @@ impl Peer for Service {
             }
             std::future::ready(request.ok())
         });
+        let core = self.core.clone();
+        let requests = requests.inspect(move |request| {
+            if request.vote.leader_id.term >= core.vote().leader_id.term {
+                core.silence.end();
+            }
+        });
         let replies = self.core.raft.stream_append(requests).map(|result| match result {
             Ok(result) => Ok(wire::append_reply(&result)),
             Err(error) => Err(Status::unavailable(format!("the store has stopped: {error}"))),
@@ -187,8 +193,7 @@ impl Peer for Service {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
         self.admit(&request, For::Member)?;
         let (request, pre) = wire::read_vote_request(request.into_inner())?;
-        let raft = self.core.raft.clone();
-        let asking = complete(async move { if pre { raft.pre_vote(request).await } else { raft.vote(request).await } });
+        let asking = complete(self.core.clone().answer_vote(request, pre));
         Ok(Response::new(wire::vote_reply(&asking.await.map_err(wire::stopped)?)))
     }
 
@@ -198,6 +203,11 @@ impl Peer for Service {
     ) -> Result<Response<proto::TransferReply>, Status> {
         self.admit(&request, For::Following)?;
         let request = wire::read_transfer_request(request.into_inner())?;
+        if *request.from_leader() == self.core.vote() {
+            let to = self.core.name_of(*request.to_node_id());
+            tracing::info!(to, "the leader asks for an election to transfer its leadership");
+            self.core.silence.give_up();
+        }
         let raft = self.core.raft.clone();
         let asking = complete(async move { raft.handle_transfer_leader(request).await });
         let answer = asking.await.map_err(|error| Status::unavailable(error.to_string()))?;

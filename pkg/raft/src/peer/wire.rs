@@ -185,6 +185,7 @@ pub(crate) fn member(member: &Member) -> proto::Member {
         voter: member.voter,
         leader: member.leader,
         silent_ms: member.silent.map(|silent| silent.as_millis() as u64),
+        silent_max_ms: Some(member.silent_max.as_millis() as u64),
         matched: member.matched,
     }
 }
@@ -197,6 +198,7 @@ pub(crate) fn read_member(member: proto::Member) -> Member {
         voter: member.voter,
         leader: member.leader,
         silent: member.silent_ms.map(Duration::from_millis),
+        silent_max: member.silent_max_ms.map_or(Member::SILENT_MAX, Duration::from_millis),
         matched: member.matched,
     }
 }
@@ -217,6 +219,9 @@ pub(crate) fn state(report: StateReport) -> proto::StateReply {
         quota_alarm: report.quota_alarm,
         digest: report.digest.map(|digest| digest.to_bytes().to_vec().into()).unwrap_or_default(),
         behind: report.behind,
+        disk_problem: report.disk_problem,
+        unready: report.unready,
+        version: report.version,
         problem: report.problem.unwrap_or_default(),
     }
 }
@@ -237,6 +242,9 @@ pub(crate) fn read_state(reply: proto::StateReply) -> StateReport {
         quota_alarm: reply.quota_alarm,
         digest: Digest::from_bytes(&reply.digest),
         behind: reply.behind,
+        disk_problem: reply.disk_problem,
+        unready: reply.unready,
+        version: reply.version,
         problem: Some(reply.problem).filter(|problem| !problem.is_empty()),
     }
 }

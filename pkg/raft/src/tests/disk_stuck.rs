@@ -61,3 +61,25 @@ async fn a_follower_whose_disk_hangs_slows_nobody() {
     assert_eq!(cluster.term(leader), term, "the leader stayed");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_installs_the_state_when_its_disk_has_space_again() {
+    let cluster = Cluster::of(3).await;
+    let (leader, full) = (cluster.leader().await, cluster.follower().await);
+    cluster.net.kill(full);
+    for number in 0..100 {
+        cluster.write(leader, &format!("/k/{number}")).await;
+    }
+    eventually("the log is dropped", || {
+        cluster.nodes[&leader].core().log.purged_log_id().is_some_and(|id| id.index() > 30)
+    })
+    .await;
+    cluster.disks[&full].limit_space(Some(0));
+    cluster.net.revive(full);
+    let core = cluster.nodes[&full].core().clone();
+    eventually("the state does not fit", || core.machine.problem().is_some()).await;
+    cluster.disks[&full].limit_space(None);
+    cluster.settle().await;
+    eventually("the report shows the present", || core.report().disk_problem.is_none()).await;
+    cluster.stop().await;
+}

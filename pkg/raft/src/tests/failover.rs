@@ -62,3 +62,35 @@ async fn a_leader_that_starts_again_leads_only_when_it_is_elected_again() {
     assert!(node.store().get(b"/k/4").is_some());
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_with_slow_disks_elect_a_leader() {
+    let mut cluster = Cluster::of(3).await;
+    let (leader, through) = (cluster.leader().await, cluster.follower().await);
+    cluster
+        .disks
+        .iter()
+        .filter(|(id, _)| **id != leader)
+        .for_each(|(_, disk)| disk.slow_down(Duration::from_millis(400)));
+    cluster.kill(leader).await;
+    cluster.write(through, "/slow").await;
+    cluster.disks.values().for_each(|disk| disk.slow_down(Duration::ZERO));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_with_an_earlier_copy_of_its_disk_catches_up() {
+    let mut cluster = Cluster::new();
+    cluster.keep_addresses = true;
+    cluster.grow_to(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let earlier = cluster.disks[&follower].after_crash(&mut Random(1));
+    cluster.write(follower, "/confirmed").await;
+    cluster.write(follower, "/later").await;
+    cluster.kill(follower).await;
+    cluster.disks.insert(follower, earlier);
+    cluster.start(follower).await;
+    cluster.settle().await;
+    cluster.write(leader, "/after").await;
+    cluster.stop().await;
+}

@@ -26,6 +26,8 @@ pub(super) struct SimDisk {
 #[derive(Debug, Default)]
 struct Stall {
     on: Mutex<bool>,
+    /// The least duration of a sync.
+    delay: Mutex<std::time::Duration>,
     changed: Condvar,
 }
 
@@ -93,6 +95,10 @@ impl SimDisk {
     pub(super) fn stall(&self, on: bool) {
         *self.stall.on.lock() = on;
         self.stall.changed.notify_all();
+    }
+
+    pub(super) fn slow_down(&self, delay: std::time::Duration) {
+        *self.stall.delay.lock() = delay;
     }
 
     /// Loses power at the n-th operation from now.
@@ -366,6 +372,8 @@ impl DiskFile for SimFile {
             self.stall.changed.wait(&mut stalled);
         }
         drop(stalled);
+        let delay = *self.stall.delay.lock();
+        std::thread::sleep(delay);
         let error = match step(&self.inner, &self.power) {
             Ok(mut inner) => {
                 inner.files[self.file].settle();

@@ -1,0 +1,37 @@
+//! Writes checkpoints in the background.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::complete::complete;
+use crate::core::Core;
+
+/// Delays after a failure, doubled each time.
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// Writes every checkpoint that is due, for as long as it is polled.
+pub(crate) async fn keep_checkpointing(core: Arc<Core>) {
+    loop {
+        core.machine.checkpoint_due().await;
+        let mut wait = RETRY_FIRST;
+        // The state machine logs the failure.
+        while checkpoint(&core).await.is_err() {
+            tokio::time::sleep(wait).await;
+            wait = (wait * 2).min(RETRY_MAX);
+        }
+    }
+}
+
+/// Writes a checkpoint and lets openraft drop the log before it.
+pub(crate) async fn checkpoint(core: &Core) -> Result<(), String> {
+    let machine = core.machine.clone();
+    let written = tokio::task::spawn_blocking(move || machine.write_checkpoint()).await;
+    let written = written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    if written {
+        let raft = core.raft.clone();
+        let telling = complete(async move { raft.trigger().snapshot().await });
+        telling.await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,169 @@
+//! Raft's timers: when a leader sends heartbeats, and when a follower starts an election.
+//!
+//! openraft's own timers are off, because they are fixed at the start and also limit its calls. It still decides who
+//! wins an election.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::RaftError;
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::complete::complete;
+use crate::core::Core;
+use crate::directory::unlikely_twice;
+use crate::silence::Probe;
+use crate::types::{TypeConfig, Vote};
+
+/// A follower's ticks per heartbeat interval.
+const TICKS: u32 = 3;
+/// No member has this identity.
+const NOBODY: u64 = 0;
+
+/// Runs the timers for as long as it is polled. A group of one needs none.
+pub(crate) async fn run_timers(core: Arc<Core>) {
+    let mut changes = core.raft.server_metrics();
+    let mut timers =
+        Timers { vote: core.vote(), leader: None, spread: spread(), told: false, probe: JoinSet::new(), core };
+    loop {
+        timers.follow_vote();
+        let members = changes.borrow_watched().membership_config.nodes().count();
+        if members > usize::from(timers.core.leads()) {
+            timers.tick().await;
+        } else if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// A random factor for the election timeout, so that members rarely split the votes.
+fn spread() -> f64 {
+    1.0 + (unlikely_twice() % 500) as f64 / 1000.0
+}
+
+struct Timers {
+    core: Arc<Core>,
+    vote: Vote,
+    leader: Option<u64>,
+    spread: f64,
+    /// Whether the log names the current election.
+    told: bool,
+    /// The attempt to connect to a silent leader.
+    probe: JoinSet<Probe>,
+}
+
+impl Timers {
+    /// A new candidate or leader gets a whole election timeout.
+    fn follow_vote(&mut self) {
+        let core = &self.core;
+        let now = (core.vote(), core.leader());
+        if now == (self.vote, self.leader) {
+            return;
+        }
+        (self.vote, self.leader) = now;
+        core.silence.restart();
+        if let Some(leader) = self.leader {
+            core.leader_changes.fetch_add(1, Ordering::Relaxed);
+            tracing::info!(leader = core.name_of(leader), term = self.vote.leader_id.term, "the store has a leader");
+        }
+    }
+
+    async fn tick(&mut self) {
+        let core = self.core.clone();
+        let tick = core.timeouts.limits.heartbeat_interval / if core.leads() { 1 } else { TICKS };
+        let begun = Instant::now();
+        sleep(tick).await;
+        core.timeouts.observe(begun.elapsed().saturating_sub(tick));
+        core.timeouts.observe(core.log.counters().sync_times.take_longest());
+        if let Some(links) = &core.links {
+            links.keep_connected();
+        }
+        self.follow_vote();
+        if core.leads() {
+            self.told = false;
+            if !core.pauses_heartbeats() {
+                // Fails only if the member has stopped.
+                let _ = complete(async move { core.raft.trigger().heartbeat().await }).await;
+            }
+        } else if core.log.stuck().is_none() {
+            // While this member writes, the leader waits for its answer and sends no further heartbeat.
+            self.follow(tick).await;
+        }
+    }
+
+    async fn follow(&mut self, tick: Duration) {
+        let core = self.core.clone();
+        self.told &= !core.silence.hears_leader();
+        let waited = core.silence.advance(tick);
+        if let Some(Ok(probe)) = self.probe.try_join_next() {
+            core.silence.end_probe(probe);
+        }
+        if let Some(link) = self.leader.and_then(|leader| core.links.as_ref()?.find(leader))
+            && core.silence.begin_probe()
+        {
+            self.probe = JoinSet::new();
+            self.probe.spawn(async move {
+                match link.dial().await {
+                    Ok(_) => Probe::Accepted,
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Probe::Refused,
+                    Err(_) => Probe::Unanswered,
+                }
+            });
+        }
+        // Members with a healthy disk go first.
+        let handicap = if core.log.problem().is_some() { 2.0 } else { 0.0 };
+        if waited >= core.silence.limit().mul_f64(self.spread + handicap) && !core.has_wrong_state() {
+            self.campaign(waited).await;
+        }
+    }
+
+    /// Asks for pre-votes, so that a member that alone misses the leader does not depose it.
+    async fn campaign(&mut self, waited: Duration) {
+        let core = self.core.clone();
+        if core.votes() && !std::mem::replace(&mut self.told, true) {
+            core.elections.fetch_add(1, Ordering::Relaxed);
+            let reason = match self.leader {
+                Some(leader) => format!("the leader {} {}", core.name_of(leader), core.silence.cause()),
+                None => "this server knows no leader".to_owned(),
+            };
+            tracing::warn!(reason, waited_ms = waited.as_millis(), "asking the other servers for an election");
+        }
+        self.spread = spread();
+        core.silence.give_up();
+        // Fails only if the member has stopped.
+        let _ = complete(async move {
+            core.end_lease().await?;
+            Ok::<_, RaftError<TypeConfig>>(core.raft.trigger().elect(true).await?)
+        })
+        .await;
+    }
+}
+
+impl Core {
+    /// Answers a request for a vote or a pre-vote. A member that hears its leader refuses, unless that leader asked for
+    /// the election.
+    pub(crate) async fn answer_vote(
+        self: Arc<Self>,
+        request: VoteRequest<TypeConfig>,
+        pre: bool,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        if !request.leadership_transfer && self.silence.hears_leader() {
+            return Ok(VoteResponse::new(self.vote(), self.log.last_log_id(), false));
+        }
+        self.end_lease().await?;
+        if pre { self.raft.pre_vote(request).await } else { self.raft.vote(request).await }
+    }
+
+    /// openraft takes part in no election for the longest election timeout after a heartbeat. A transfer of leadership to
+    /// nobody ends that lease and changes nothing else. No read relies on the lease.
+    async fn end_lease(&self) -> Result<(), RaftError<TypeConfig>> {
+        // Only the target of a transfer can refuse it.
+        let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(self.vote(), NOBODY, None)).await?;
+        Ok(())
+    }
+}
