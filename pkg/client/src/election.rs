@@ -42,6 +42,18 @@ impl Default for Timings {
     }
 }
 
+/// The longest time that a slow store adds to the deadline of a renewal, in seconds.
+const ALLOWANCE_MAX: u64 = 10;
+
+impl Timings {
+    /// The whole seconds that a renewal needs beyond its half of the deadline if writes take this long. The Lease lasts
+    /// longer by twice as much and says so, so the other candidates need not measure the same.
+    fn allowance(&self, write_time: Duration) -> Duration {
+        let missing = (write_time * 6).saturating_sub(self.renew_deadline / 2);
+        Duration::from_secs(missing.as_secs().min(ALLOWANCE_MAX))
+    }
+}
+
 /// The Lease, and the identity that wants it.
 #[derive(Clone, Debug)]
 pub struct Election {
@@ -70,7 +82,7 @@ where
     let informers = Informers::new(client.clone(), shutdown.clone());
     let scope = Scope::object(&election.namespace, &election.name);
     let api: Api<Lease> = Api::namespaced(client, &election.namespace);
-    let mut elector = Elector { api, election, lease: None, seen_at: Instant::now() };
+    let mut elector = Elector { api, election, lease: None, seen_at: Instant::now(), write_time: Duration::ZERO };
     while !shutdown.is_triggered() {
         let acquired = {
             let mut changes = informers.get::<Lease>(scope.clone()).subscribe();
@@ -119,6 +131,8 @@ struct Elector {
     /// The Lease as last read or written, and when this process first saw it in that state.
     lease: Option<Lease>,
     seen_at: Instant,
+    /// How long recent writes of the Lease took.
+    write_time: Duration,
 }
 
 impl Elector {
@@ -153,18 +167,21 @@ impl Elector {
         }
     }
 
+    fn stored_duration(&self) -> Duration {
+        let seconds = self.lease.as_ref().and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
+        Duration::from_secs(u64::try_from(seconds.unwrap_or(0)).unwrap_or(0))
+    }
+
     /// The time until the Lease expires.
     fn until_free(&self) -> Duration {
-        let spec = self.lease.as_ref().and_then(|lease| lease.spec.as_ref());
-        let seconds = spec.and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
-        let duration = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+        let duration = self.stored_duration();
         let least = self.election.timings.retry_period / 10;
         (self.seen_at + duration).saturating_duration_since(Instant::now()).max(least)
     }
 
     /// Reads the Lease and takes it if it is free. Returns false if another process holds it.
     async fn try_acquire(&mut self) -> Result<bool, kube::Error> {
-        let limit = self.election.timings.renew_deadline;
+        let limit = self.election.timings.renew_deadline + self.election.timings.allowance(self.write_time);
         let Some(current) = timeout(limit, self.api.get_opt(&self.election.name)).await.map_err(timed_out)?? else {
             let fresh = Lease {
                 metadata: ObjectMeta {
@@ -187,14 +204,14 @@ impl Elector {
         wanted.spec = Some(self.spec(lease.spec.as_ref()));
         let params = PostParams::default();
         let write = self.api.replace(&self.election.name, &params, &wanted);
-        let replaced = timeout(limit, write).await.map_err(timed_out)?;
-        self.taken(replaced)
+        let begun = Instant::now();
+        let replaced = timeout(limit, write).await;
+        self.write_time = begun.elapsed();
+        self.taken(replaced.map_err(timed_out)?)
     }
 
     fn expired(&self) -> bool {
-        let spec = self.lease.as_ref().and_then(|lease| lease.spec.as_ref());
-        let seconds = spec.and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
-        self.seen_at.elapsed() >= Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+        self.seen_at.elapsed() >= self.stored_duration()
     }
 
     /// The result of writing the Lease. After a conflict, another process holds it.
@@ -222,12 +239,14 @@ impl Elector {
     /// The new spec of the Lease, based on the previous one.
     fn spec(&self, before: Option<&LeaseSpec>) -> LeaseSpec {
         let now = MicroTime(Timestamp::now());
+        let timings = self.election.timings;
         let held = before.filter(|spec| spec.holder_identity.as_deref() == Some(&self.election.identity));
         let transitions = before.map_or(0, |spec| spec.lease_transitions.unwrap_or(0));
         LeaseSpec {
             holder_identity: Some(self.election.identity.clone()),
             lease_duration_seconds: Some(
-                i32::try_from(self.election.timings.lease_duration.as_secs()).unwrap_or(i32::MAX),
+                i32::try_from((timings.lease_duration + timings.allowance(self.write_time) * 2).as_secs())
+                    .unwrap_or(i32::MAX),
             ),
             acquire_time: held.and_then(|spec| spec.acquire_time.clone()).or_else(|| Some(now.clone())),
             renew_time: Some(now),
@@ -245,12 +264,15 @@ impl Elector {
         let mut pause = until_beat(calm);
         loop {
             sleep(pause).await;
-            let left = timings.renew_deadline.saturating_sub(renewed.elapsed());
+            let left = self.renew_deadline().saturating_sub(renewed.elapsed());
             if left.is_zero() {
                 return;
             }
+            let begun = Instant::now();
             match timeout(left, self.renew_once()).await {
                 Ok(Ok(true)) => {
+                    // One slow write, as during an election of the store, hardly delays the next takeover.
+                    self.write_time = (self.write_time * 2 + begun.elapsed()) / 3;
                     renewed = Instant::now();
                     pause = until_beat(calm);
                 }
@@ -262,6 +284,13 @@ impl Elector {
                 Err(_) => return,
             }
         }
+    }
+
+    /// The deadline that both the stored Lease and the next one cover, since a write without an answer may happen.
+    fn renew_deadline(&self) -> Duration {
+        let timings = self.election.timings;
+        let stored = self.stored_duration().saturating_sub(timings.lease_duration) / 2;
+        timings.renew_deadline + stored.min(timings.allowance(self.write_time))
     }
 
     /// Renews the Lease once. Returns false if another process holds it.

@@ -74,6 +74,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_slow_writes_lengthen_a_lease() {
+        let allowance = |millis| Timings::AMONG_SEVERAL.allowance(Duration::from_millis(millis)).as_secs();
+        assert_eq!([5, 300, 800, 60_000].map(allowance), [0, 0, 3, 10]);
+    }
+
+    #[test]
     fn a_leader_stops_before_others_take_over() {
         let several = Timings::AMONG_SEVERAL;
         for timings in [several, Timings::ALONE, Timings::default()] {
