@@ -35,6 +35,13 @@ pub enum Error {
     /// Other servers run, so this one cannot be made the only one.
     #[error("other servers of the cluster are running: {0}; stop them first, or their new changes will be lost")]
     Running(String),
+    /// A folder that has to be replaced is a mount point.
+    #[error(
+        "{} is a mount point, so it cannot be replaced; nothing was changed. Copy its files elsewhere, unmount it, put \
+         the files into the folder, and try again. To give the store its own disk, mount that disk at --data-dir",
+        .0.display()
+    )]
+    Mounted(PathBuf),
     /// A task panicked.
     #[error("{0}")]
     Task(#[from] tokio::task::JoinError),

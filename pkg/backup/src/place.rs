@@ -3,10 +3,10 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
 use rustix::io::Errno;
 
 use crate::Error;
@@ -18,6 +18,20 @@ pub struct Aside {
     pub path: PathBuf,
     /// Older folders that were removed, as only the newest is kept.
     pub removed: Vec<PathBuf>,
+}
+
+/// Fails for a mount point. It cannot be renamed, and it would move aside with a folder that contains it.
+pub(crate) fn refuse_mount(folder: &Path) -> Result<(), Error> {
+    let status = statx(CWD, folder, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+    let mounted = match status.ok().filter(|status| status.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)) {
+        Some(status) => status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
+        // Linux before 5.8.
+        None => {
+            let device = |path: &Path| fs::symlink_metadata(path).ok().map(|metadata| metadata.dev());
+            device(folder) != device(&folder.join(".."))
+        }
+    };
+    if mounted { Err(Error::Mounted(folder.to_owned())) } else { Ok(()) }
 }
 
 /// Moves `new` to `current`. If `current` exists, it moves to `current-old-<now>`, and older folders of that kind are
@@ -119,6 +133,14 @@ fn sync_tree(folder: &Path) -> io::Result<()> {
 #[allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mount_point_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        refuse_mount(root.path()).unwrap();
+        refuse_mount(&root.path().join("missing")).unwrap();
+        assert!(matches!(refuse_mount(Path::new("/proc")), Err(Error::Mounted(_))));
+    }
 
     #[test]
     fn only_the_newest_old_folder_is_kept() {

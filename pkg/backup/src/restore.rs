@@ -16,7 +16,7 @@ use raft::offline::{self, Other};
 use crate::archive::{self, Archive, ArchiveError, Header};
 use crate::error::Error;
 pub use crate::place::Aside;
-use crate::place::{kept, move_aside, take_place};
+use crate::place::{kept, move_aside, refuse_mount, take_place};
 use crate::revision;
 
 /// The file with the server token, in a snapshot and in a server's folder.
@@ -64,8 +64,7 @@ pub fn restore(
 ) -> Result<Restored, Error> {
     let server = data_dir.join("server");
     // Locks the old store until the end.
-    let db = server.join("db");
-    let held = if db.exists() { Some(raft::DataDirectory::open(&db)?) } else { None };
+    let held = lock_for_move(&server)?;
     let new = data_dir.join("server.new");
     remove_folder(&new)?;
     let built = build((path, archive), &new, now, done).and_then(|restored| {
@@ -79,6 +78,14 @@ pub fn restore(
     }
     drop(held);
     built
+}
+
+/// Checks that a server's folder can move aside, and locks its store if it has one.
+fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
+    let db = server.join("db");
+    refuse_mount(server)?;
+    refuse_mount(&db)?;
+    Ok(db.exists().then(|| raft::DataDirectory::open(&db)).transpose()?)
 }
 
 /// Builds a server's folder from a snapshot.
@@ -150,6 +157,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     if offline::owner(&db)?.is_none_or(|owner| owner.cluster.is_none()) {
         return Err(Error::NoServer(data_dir.to_owned()));
     }
+    refuse_mount(&db)?;
     let found = offline::read(&db)?;
     refuse_others(&found.others)?;
     done(format!("read {} objects at revision {}", found.state.len(), found.state.revision()));
@@ -176,8 +184,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
 /// Moves a server's folder aside, so that the server can join its cluster again. The server must be stopped.
 pub fn set_aside(data_dir: &Path, now: u64) -> Result<Aside, Error> {
     let server = data_dir.join("server");
-    let db = server.join("db");
-    let held = if db.exists() { Some(raft::DataDirectory::open(&db)?) } else { None };
+    let held = lock_for_move(&server)?;
     let aside = move_aside(&server, now);
     drop(held);
     aside
