@@ -4,7 +4,8 @@ use client::{Client, Informers, Scope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
-use storage::{Storage, StorageError};
+use kube::Api;
+use storage::Storage;
 
 use crate::server::local_node::CONTROL_PLANE_LABEL;
 
@@ -14,10 +15,12 @@ pub fn start(client: Client, storage: Storage, shutdown: &Shutdown) {
     supervise("server removal", shutdown, move || follow(informers.clone(), storage.clone()));
 }
 
-async fn follow(informers: Informers, storage: Storage) -> Result<(), StorageError> {
+async fn follow(informers: Informers, storage: Storage) -> anyhow::Result<()> {
+    let nodes = Api::<Node>::all(informers.client().clone());
     let mut changes = informers.get::<Node>(Scope::all().labels(CONTROL_PLANE_LABEL)).subscribe();
     while let Some(change) = changes.next().await {
-        if change.new.is_none() {
+        // A Node also leaves this watch when it loses the label.
+        if change.new.is_none() && nodes.get_opt(change.key.name.as_str()).await?.is_none() {
             membership::members::remove_with_node(&storage, change.key.name.as_str()).await?;
         }
     }
