@@ -15,10 +15,13 @@ use crate::running::{CONFIG, Server, coracle, get};
 /// The ConfigMap with the day since which the use of tokens is recorded.
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 
-/// Unpacks the files of version 1.
-fn unpacked() -> TempDir {
+/// The archives in `test/released`.
+const RELEASES: [&str; 2] = ["v1.tar.zst", "v1-93dd8ba.tar.zst"];
+
+/// Unpacks the files of a release.
+fn unpacked(release: &str) -> TempDir {
     let folder = TempDir::new().unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../test/released/v1.tar.zst");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../test/released").join(release);
     let archive = zstd::decode_all(File::open(archive).unwrap()).unwrap();
     let mut tar = Command::new("tar").arg("-xC").arg(folder.path()).stdin(Stdio::piped()).spawn().unwrap();
     tar.stdin.take().unwrap().write_all(&archive).unwrap();
@@ -39,9 +42,13 @@ async fn answered(client: &client::Client, sample: &[Value]) -> BTreeMap<String,
         sample.iter().map(|o| (o["apiVersion"].as_str().unwrap(), o["kind"].as_str().unwrap())).collect();
     for (api_version, kind) in kinds {
         let (group, _) = api_version.split_once('/').unwrap_or_default();
-        let row = apis::by_kind(group, kind).unwrap();
+        let defines = |spec: &&Value| spec["group"] == group && spec["names"]["kind"] == kind;
+        let plural = match sample.iter().map(|object| &object["spec"]).find(defines) {
+            Some(custom) => custom["names"]["plural"].as_str().unwrap().to_owned(),
+            None => apis::by_kind(group, kind).unwrap().plural.to_string(),
+        };
         let base = if group.is_empty() { "api" } else { "apis" };
-        let list = get(client, &format!("/{base}/{api_version}/{}", row.plural)).await.unwrap();
+        let list = get(client, &format!("/{base}/{api_version}/{plural}")).await.unwrap();
         let mut list: Value = serde_json::from_str(&list).unwrap();
         for mut object in std::mem::take(list["items"].as_array_mut().unwrap()) {
             object["apiVersion"] = api_version.into();
@@ -121,17 +128,22 @@ async fn assert_same_objects(folder: &Path, data: &Path) {
 }
 
 #[tokio::test]
-async fn a_data_folder_of_version_1_is_complete() {
-    let folder = unpacked();
-    assert_same_objects(folder.path(), &folder.path().join("data")).await;
+async fn released_data_folders_are_complete() {
+    for release in RELEASES {
+        let folder = unpacked(release);
+        assert_same_objects(folder.path(), &folder.path().join("data")).await;
+    }
 }
 
 #[tokio::test]
-async fn a_snapshot_of_version_1_is_complete() {
-    let folder = unpacked();
-    let data = folder.path().join("new");
-    let restoring = coracle(folder.path(), &["snapshot", "restore", "snapshot"]).arg("--data-dir").arg(&data).output();
-    let restoring = restoring.unwrap();
-    assert!(restoring.status.success(), "{}", String::from_utf8_lossy(&restoring.stderr));
-    assert_same_objects(folder.path(), &data).await;
+async fn released_snapshots_are_complete() {
+    for release in RELEASES {
+        let folder = unpacked(release);
+        let data = folder.path().join("new");
+        let restoring =
+            coracle(folder.path(), &["snapshot", "restore", "snapshot"]).arg("--data-dir").arg(&data).output();
+        let restoring = restoring.unwrap();
+        assert!(restoring.status.success(), "{}", String::from_utf8_lossy(&restoring.stderr));
+        assert_same_objects(folder.path(), &data).await;
+    }
 }
