@@ -42,8 +42,8 @@ pub enum Command {
     Server(ServerOptions),
     /// Run a worker node that joins existing servers
     Agent(AgentOptions),
-    /// Show the cluster's servers and their health
-    Status(joining::AdminOptions),
+    /// Show the cluster's servers and their health; fails unless all are ready
+    Status(store::StatusOptions),
     /// Show the health of the store, or check the files of a stopped server
     Store(store::StoreArguments),
     /// Create, list, delete and replace join tokens

@@ -39,7 +39,7 @@ fn run() -> anyhow::Result<()> {
         Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name }), .. }) => {
             on_runtime("warn", async move { status::remove(&admin, &name).await })
         }
-        Command::Status(admin) => on_runtime("warn", async move { status::run(&admin).await }),
+        Command::Status(options) => on_runtime("warn", async move { status::run(&options).await }),
         Command::Server(options) if options.reset.cluster_reset => {
             on_runtime(&options.common.log_level, async { reset::run(&options) })
         }

@@ -72,6 +72,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
         seconds = started.elapsed().as_secs_f32(),
         "the API server is ready"
     );
+    storage.set_unready(None);
     reset::forget_snapshot_settings(&context.options.common.data_dir);
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
     let running = Running { context: &context, server: &server, storage: &storage, admin, has_others: members > 1 };
@@ -86,6 +87,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
         removed = wait_until_removed(&storage) => Err(removed),
     };
     service::notify("STOPPING=1");
+    storage.set_unready(Some("is stopping"));
     virtual_addresses::pass_on(&context, &storage).await;
     service::stop_pods_if_machine_stops(machine_shutdown).await;
     tracing::info!("stopping; containers keep running");
@@ -107,6 +109,7 @@ struct Checked {
 
 async fn check(options: &ServerOptions) -> anyhow::Result<Checked> {
     options.network.check().map_err(anyhow::Error::msg)?;
+    options.store.timing()?;
     let issuer = context::account_issuer(&options.network.cluster_domain);
     let authentication = Authentication::read(&options.authentication, &issuer)?;
     reset::check_leftovers(&options.common.data_dir, &options.shared_settings())?;

@@ -42,7 +42,6 @@ fn report(store: &Value) -> (String, Vec<String>) {
         "NAME", "REVISION", "KEYS", "SIZE", "HISTORY", "LOG", "ON DISK", "FSYNCS", "DIGEST"
     );
     let mut problems = Vec::new();
-    let differing: Vec<_> = names(&store["differing"]);
     for member in store["members"].as_array().map(Vec::as_slice).unwrap_or_default() {
         let name = member["name"].as_str().filter(|name| !name.is_empty()).unwrap_or("(this server)");
         if !member["reachable"].as_bool().unwrap_or(false) {
@@ -52,7 +51,7 @@ fn report(store: &Value) -> (String, Vec<String>) {
         }
         let number = |field: &str| member[field].as_u64().unwrap_or(0);
         let digest: String = member["digest"].as_str().unwrap_or("-").chars().take(8).collect();
-        let state = state_of(member, differing.contains(&name));
+        let state = state_of(member, store);
         // Writing to a String cannot fail.
         let _ = writeln!(
             table,
@@ -76,19 +75,22 @@ fn names(value: &Value) -> Vec<&str> {
 }
 
 /// The problems of one member's store.
-fn state_of(member: &Value, differs: bool) -> Option<String> {
+pub fn state_of(member: &Value, store: &Value) -> Option<String> {
+    let differs = member["name"].as_str().is_some_and(|name| names(&store["differing"]).contains(&name));
     let mut wrong = Vec::new();
     match member["problem"].as_str() {
         Some(problem) => wrong.push(problem.to_owned()),
         None if differs => wrong.push("its state differs from that of the others".to_owned()),
+        // It had some seconds to reach the revision.
+        None if member["revision"].as_u64() < store["revision"].as_u64() => wrong.push("does not catch up".to_owned()),
         None => {}
     }
     if member["full"].as_bool().unwrap_or(false) {
         let quota = size(member["quotaBytes"].as_u64().unwrap_or(0));
         wrong.push(format!("full: --store-quota is {quota}; delete unused objects, or give a larger one"));
     }
-    if member["checkpointFailures"].as_u64().is_some_and(|failures| failures > 0) {
-        wrong.push("checkpoints failed, see its log".to_owned());
+    if let Some(cause) = member["diskProblem"].as_str() {
+        wrong.push(format!("its disk refuses writes: {cause}"));
     }
     (!wrong.is_empty()).then(|| wrong.join(", "))
 }

@@ -1,11 +1,15 @@
 //! Flags of the store and of the commands that inspect it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use anyhow::ensure;
 use apimachinery::quantity::Quantity;
 use clap::{Args, Subcommand, ValueEnum};
+use storage::Timing;
 
 use super::joining::AdminOptions;
+use super::parse_duration;
 
 /// Limits of the store.
 #[derive(Clone, Debug, Args)]
@@ -15,6 +19,39 @@ pub struct StoreOptions {
     /// free space. 0 disables the limit; above 8Gi is not recommended
     #[arg(long, value_name = "SIZE", default_value = "2Gi", value_parser = parse_size)]
     pub store_quota: u64,
+    /// Time between two heartbeats of the store's leader
+    #[arg(long, value_name = "DURATION", default_value = "80ms", value_parser = parse_duration)]
+    pub store_heartbeat_interval: Duration,
+    /// Shortest wait for the leader before an election. The wait grows by itself on a slow disk, network or machine
+    #[arg(long, value_name = "DURATION", default_value = "400ms", value_parser = parse_duration)]
+    pub store_election_timeout: Duration,
+    /// Limit for the growth of --store-election-timeout, and for the answer to a heartbeat or a vote request
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    pub store_election_timeout_max: Duration,
+}
+
+impl StoreOptions {
+    /// Fails if the flags do not fit together.
+    pub fn timing(&self) -> anyhow::Result<Timing> {
+        let (heartbeat, min, max) =
+            (self.store_heartbeat_interval, self.store_election_timeout, self.store_election_timeout_max);
+        ensure!(heartbeat >= Duration::from_millis(10), "--store-heartbeat-interval must be at least 10ms");
+        ensure!(
+            min >= heartbeat * 5,
+            "--store-election-timeout must be at least five times --store-heartbeat-interval"
+        );
+        ensure!(max >= min, "--store-election-timeout-max must be at least --store-election-timeout");
+        Ok(Timing { heartbeat_interval: heartbeat, election_timeout_min: min, election_timeout_max: max })
+    }
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct StatusOptions {
+    #[command(flatten)]
+    pub admin: AdminOptions,
+    /// Output format
+    #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+    pub output: Form,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -70,6 +107,18 @@ fn parse_size(text: &str) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timings_must_fit_together() {
+        let timing = |flag: &str| {
+            let matches = StoreOptions::augment_args(clap::Command::new("server")).get_matches_from(["server", flag]);
+            <StoreOptions as clap::FromArgMatches>::from_arg_matches(&matches).expect("parsed").timing().ok()
+        };
+        assert_eq!(timing("--store-quota=0"), Some(Timing::default()));
+        for flag in ["--store-heartbeat-interval=0", "--store-heartbeat-interval=1s", "--store-election-timeout=6s"] {
+            assert_eq!(timing(flag), None, "{flag}");
+        }
+    }
 
     #[test]
     fn sizes_are_quantities() {

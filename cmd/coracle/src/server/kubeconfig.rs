@@ -25,8 +25,13 @@ pub fn write(context: &ServerContext) -> anyhow::Result<()> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent).with_context(named)?;
     }
-    pki::write_private(path, text.as_bytes()).with_context(named)?;
-    if api.write_kubeconfig_mode != 0o600 {
+    let written = pki::write_private(path, text.as_bytes());
+    // On a full disk, the file of the last start will do.
+    let kept = written.is_err() && std::fs::read_to_string(path).is_ok_and(|old| old == text);
+    if !kept {
+        written.with_context(named)?;
+    }
+    if kept || api.write_kubeconfig_mode != 0o600 {
         let mode = std::fs::Permissions::from_mode(api.write_kubeconfig_mode);
         std::fs::set_permissions(path, mode).with_context(named)?;
     }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use membership::{JoiningServer, wait_for_others};
-use storage::{PeerConfig, Storage};
+use storage::{OpenError, PeerConfig, Storage};
 use tokio::net::TcpListener;
 
 use crate::flags::ServerOptions;
 use crate::server::context::ServerContext;
+use crate::server::store_report;
 
 /// Listens for other servers, so that a single server can grow into a cluster without a restart. `--cluster-init` only
 /// states that intention: without it, a port in use means that no server can join, not that this one cannot start.
@@ -49,9 +50,11 @@ pub async fn open(
         });
     }
     config.join = joining.is_some();
+    config.timing = options.store.timing()?;
+    config.version = store_report::version();
     config.quota_bytes = options.store.store_quota;
     config.quota_exempt = registry::VITAL_KEYS.map(str::to_owned).into();
-    let storage = Storage::open(config).await.inspect_err(|_| {
+    let storage = open_when_there_is_space(config).await.inspect_err(|_| {
         if let Some(joining) = &joining {
             joining.give_up();
         }
@@ -61,4 +64,20 @@ pub async fn open(
         None => wait_for_others(&storage).await?,
     }
     Ok(storage)
+}
+
+/// A server that starts on a full disk waits, as a running one does.
+async fn open_when_there_is_space(config: storage::Config) -> Result<Storage, OpenError> {
+    const PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
+    loop {
+        match Storage::open(config.clone()).await {
+            Err(OpenError::DiskFull { path, .. }) => {
+                if client::should_log(&path) {
+                    tracing::error!(path = %path.display(), "the store's disk is full; waiting for space");
+                }
+            }
+            outcome => return outcome,
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }

@@ -19,7 +19,12 @@ type Read = fn(&Storage) -> u64;
 /// Name, help, and how it is read.
 type Row = (&'static str, &'static str, Read);
 
-const GAUGES: [Row; 10] = [
+const GAUGES: [Row; 13] = [
+    ("etcd_server_is_leader", "Whether this server leads.", |s| (s.leader() == Some(s.node_id())).into()),
+    ("coracle_store_unreachable_peers", "Servers that this one cannot reach.", |s| s.statistics().unreachable_peers),
+    ("coracle_store_election_timeout_milliseconds", "The current election timeout.", |s| {
+        s.statistics().election_timeout.as_millis() as u64
+    }),
     ("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint's file.", |s| s.statistics().checkpoint_size),
     ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes that count against the quota.", |s| {
         let store = s.statistics().store;
@@ -37,13 +42,16 @@ const GAUGES: [Row; 10] = [
     }),
 ];
 
-const COUNTERS: [Row; 3] = [
+const COUNTERS: [Row; 5] = [
+    ("etcd_server_leader_changes_seen", "Leaders that took office.", |s| s.statistics().leader_changes),
+    ("coracle_store_elections", "Elections that this server asked for.", |s| s.statistics().elections),
     ("coracle_store_log_syncs", "Syncs of the log.", |s| s.statistics().fsyncs),
     ("coracle_store_checkpoints", "Checkpoints written.", |s| s.statistics().checkpoints),
     ("coracle_store_checkpoint_failures", "Checkpoints that failed.", |s| s.statistics().checkpoint_failures),
 ];
 
 pub fn register_all(storage: &Storage) {
+    register("etcd_disk_wal_fsync_duration_seconds", "Duration of the log's syncs.", SyncTimes(storage.clone()));
     for (rows, is_counter) in [(&GAUGES[..], false), (&COUNTERS[..], true)] {
         for &(name, help, read) in rows {
             register(name, help, StoreMetric { storage: storage.clone(), is_counter, read });
@@ -68,5 +76,31 @@ impl EncodeMetric for StoreMetric {
 
     fn metric_type(&self) -> MetricType {
         if self.is_counter { MetricType::Counter } else { MetricType::Gauge }
+    }
+}
+
+#[derive(Clone)]
+struct SyncTimes(Storage);
+
+impl fmt::Debug for SyncTimes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SyncTimes")
+    }
+}
+
+impl EncodeMetric for SyncTimes {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        let times = self.0.statistics().sync_times;
+        // The encoder writes the largest number as +Inf.
+        let buckets: Vec<_> = times
+            .buckets()
+            .map(|(bound, count)| (bound.map_or(f64::MAX, |bound| bound.as_secs_f64()), count))
+            .collect();
+        let count = buckets.iter().map(|(_, count)| count).sum();
+        encoder.encode_histogram::<NoLabelSet>(times.sum.as_secs_f64(), count, &buckets, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
     }
 }

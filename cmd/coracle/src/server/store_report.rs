@@ -3,6 +3,15 @@
 use serde_json::{Value, json};
 use storage::{Member, StateReport, Storage};
 
+/// The version that this server reports to the others, with the commit if the build knows it.
+pub fn version() -> String {
+    let info = component_base::version::info();
+    match info.git_commit {
+        "unknown" => info.git_version,
+        commit => format!("{}.{commit:.7}", info.git_version),
+    }
+}
+
 /// The response of `GET /v1-coracle/store`.
 pub async fn all_members(storage: &Storage) -> Value {
     let mut states = storage.states().await;
@@ -34,6 +43,9 @@ fn member_value(member: &Member, report: Option<&StateReport>) -> Value {
             "full": report.quota_alarm,
             "digest": report.digest.map(|digest| digest.to_string()),
             "problem": report.problem,
+            "diskProblem": report.disk_problem,
+            "unready": report.unready,
+            "version": report.version,
         });
         if let (Value::Object(value), Value::Object(statistics)) = (&mut value, statistics) {
             value.extend(statistics);
