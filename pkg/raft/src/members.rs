@@ -204,9 +204,11 @@ impl Core {
     async fn rest_is_a_majority(&self, without: u64) -> Result<(), ProposeError> {
         let begun = Instant::now();
         let deadline = begun + SHOW_TIMEOUT.max(self.timeouts.election());
-        let answers = |member: &Member| member.leader || member.silent.is_some_and(|silent| silent < begun.elapsed());
         let mut metrics = self.raft.metrics();
         loop {
+            // Measured before the members' silences, so that no earlier answer counts.
+            let waited = begun.elapsed();
+            let answers = |member: &Member| member.leader || member.silent.is_some_and(|silent| silent < waited);
             let rest: Vec<_> =
                 self.members_here().into_iter().filter(|member| member.voter && member.id != without).collect();
             if rest.is_empty() {
