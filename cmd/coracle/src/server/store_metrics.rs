@@ -91,10 +91,9 @@ impl fmt::Debug for SyncTimes {
 impl EncodeMetric for SyncTimes {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let times = self.0.statistics().sync_times;
-        // The encoder writes the largest number as +Inf.
         let buckets: Vec<_> = times
             .buckets()
-            .map(|(bound, count)| (bound.map_or(f64::MAX, |bound| bound.as_secs_f64()), count))
+            .map(|(bound, count)| (bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64()), count))
             .collect();
         let count = buckets.iter().map(|(_, count)| count).sum();
         encoder.encode_histogram::<NoLabelSet>(times.sum.as_secs_f64(), count, &buckets, None)
