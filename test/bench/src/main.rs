@@ -7,6 +7,7 @@
 
 mod api;
 mod build;
+mod churn;
 mod claims;
 mod definitions;
 mod drive;
@@ -16,6 +17,7 @@ mod load;
 mod network;
 mod nginx;
 mod node;
+mod outage;
 mod report;
 mod scale;
 mod scheduling;
@@ -48,8 +50,12 @@ enum Options {
         #[arg(long, default_value = "build/bench-network.json")]
         output: PathBuf,
     },
+    /// Measure a server's memory while pods come and go
+    Churn(churn::Options),
     /// Compare three members with one, and measure an agent
     Group(GroupOptions),
+    /// Measure the failed requests of an application's clients when machines fail or restart
+    Outage(outage::Options),
     /// Measure the scheduler's decisions, without a server
     Scheduling {
         /// Measure only workloads with this in their name
@@ -127,11 +133,15 @@ fn main() -> ExitCode {
     }
     let outcome = match Options::parse() {
         Options::Api(options) => run_api(&options),
-        Options::Node { .. } | Options::Network { .. } | Options::Group(_) if !e2e::host::is_inside() => {
+        Options::Node { .. } | Options::Network { .. } | Options::Churn(_) | Options::Group(_) | Options::Outage(_)
+            if !e2e::host::is_inside() =>
+        {
             return e2e::host::enter();
         }
         Options::Node { output } => run(node::all, &output),
         Options::Network { output } => run(network::all, &output),
+        Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
+        Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),
         Options::Group(options) => run_group(&options),
         Options::Scheduling { only, quick, output } => {
             run(|report| scheduling::all(&only, if quick { 0.1 } else { 1.0 }, report), &output)

@@ -145,7 +145,7 @@ fn idle(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn proc_field(pid: u32, file: &str, key: &str) -> anyhow::Result<f64> {
+pub fn proc_field(pid: u32, file: &str, key: &str) -> anyhow::Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"))?;
     let line =
         text.lines().find_map(|l| l.strip_prefix(key)).with_context(|| format!("/proc/{pid}/{file} lacks {key}"))?;
