@@ -5,9 +5,11 @@
 //! processes and can kill or pause them.
 
 mod addresses;
+pub mod application;
 mod backup;
 mod balancers;
 mod groups;
+mod healing;
 pub mod inside;
 mod installing;
 mod joining;
@@ -16,13 +18,16 @@ mod life;
 mod losses;
 mod manual;
 mod policies;
+mod power;
 mod scenarios;
+mod serving;
 mod store;
+mod store_faults;
 mod together;
+pub mod traffic;
 mod work;
 
 use std::fs::{self, File};
-use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -31,7 +36,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 
 pub use self::joining::wait_members;
-pub use self::scenarios::Scenario;
+pub use self::scenarios::{Scenario, explain};
 use crate::cluster::binary;
 use crate::families::{Families, at};
 use crate::host;
@@ -53,6 +58,10 @@ pub struct Host {
     pub address: String,
     /// One for each address family.
     pub addresses: Vec<String>,
+    pub mac: String,
+    /// The binary that `launch` starts, and its extra variables.
+    pub program: PathBuf,
+    pub environment: Vec<(&'static str, PathBuf)>,
     /// The switch's end of its cable.
     plug: String,
     dir: PathBuf,
@@ -72,7 +81,8 @@ pub fn prepare() -> anyhow::Result<()> {
     for line in [
         "mount -t tmpfs tmpfs /run".to_owned(),
         "ip link set lo up".to_owned(),
-        format!("ip link add {SWITCH} type bridge"),
+        // Without an address of its own, a bridge changes it when a host leaves.
+        format!("ip link add {SWITCH} address 02:00:00:00:08:01 type bridge"),
         format!("ip addr add {GATEWAY}/24 dev {SWITCH}"),
         format!("ip addr add {GATEWAY_V6}/64 dev {SWITCH} nodad"),
         format!("ip link set {SWITCH} up"),
@@ -102,38 +112,25 @@ impl Host {
             }
         }
         let groups = Groups::make(name)?;
-        let mut holder = groups
-            .within(&["unshare", "--net", "--mount", "--uts", "--cgroup", "--propagation=private", "--"])
-            .arg(std::env::current_exe()?)
-            .env(inside::DIR, &dir)
-            .env(inside::NAME, name)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .context("unshare")?;
-        let out = holder.stdout.take();
+        let holder = power::open_namespaces(name, &dir, &groups)?;
         let part = 10 + number;
         let addresses = families.of(format!("172.30.8.{part}"), format!("fd08::{part}"));
-        let (name, address, plug) = (name.to_owned(), addresses[0].clone(), format!("host{number}"));
-        let host = Self { name, address, addresses, plug, dir, groups, holder, coracle: None, launched: String::new() };
-        let mut ready = [0];
-        let said = out.map(|mut out| out.read_exact(&mut ready));
-        ensure!(matches!(said, Some(Ok(()))), "the host {} did not come up", host.name);
+        let host = Self {
+            name: name.to_owned(),
+            address: addresses[0].clone(),
+            addresses,
+            mac: format!("02:00:00:00:08:{part:02x}"),
+            program: binary(),
+            environment: Vec::new(),
+            plug: format!("host{number}"),
+            dir,
+            groups,
+            holder,
+            coracle: None,
+            launched: String::new(),
+        };
         host.connect()?;
         Ok(host)
-    }
-
-    fn connect(&self) -> anyhow::Result<()> {
-        let (pid, plug) = (self.holder.id(), &self.plug);
-        host::shell(&format!("ip link add {plug} type veth peer name eth0 netns {pid}"))?;
-        host::shell(&format!("ip link set {plug} master {SWITCH} up"))?;
-        self.run("ip link set eth0 up")?;
-        for address in &self.addresses {
-            let (length, gateway) = if address.contains(':') { (64, GATEWAY_V6) } else { (24, GATEWAY) };
-            self.run(&format!("ip addr add {address}/{length} dev eth0{}", host::without_detection(address)))?;
-            self.run(&format!("ip route add default via {gateway}"))?;
-        }
-        Ok(())
     }
 
     /// Pulls the network cable.
@@ -194,11 +191,32 @@ impl Host {
     pub fn launch(&mut self, line: &str) -> anyhow::Result<()> {
         ensure!(self.coracle.is_none(), "coracle runs already on {}", self.name);
         let log = File::options().create(true).append(true).open(self.log_path())?;
-        let mut command = self.command(&binary());
+        let mut command = self.command(&self.program);
+        command.envs(self.environment.iter().cloned());
         command.args(line.split(' ')).arg(host::EVICTION).stdout(log.try_clone()?).stderr(log);
         self.coracle = Some(command.spawn().context("the coracle binary starts")?);
         line.clone_into(&mut self.launched);
         Ok(())
+    }
+
+    /// Starts coracle again with the same arguments.
+    pub fn relaunch(&mut self) -> anyhow::Result<()> {
+        self.launch(&self.launched.clone())
+    }
+
+    /// Sends a signal, such as `STOP`, to the coracle process if it runs.
+    pub fn signal(&self, name: &str) -> anyhow::Result<()> {
+        self.coracle.iter().try_for_each(|child| host::shell(&format!("kill -{name} {}", child.id())).map(drop))
+    }
+
+    /// Returns the IDs of all processes on this host, those of containers included.
+    pub fn processes(&self) -> Vec<u32> {
+        self.groups.processes()
+    }
+
+    /// Returns the folder in `/proc` that leads to this host's files and namespaces.
+    pub fn proc_dir(&self) -> PathBuf {
+        format!("/proc/{}", self.holder.id()).into()
     }
 
     /// Fails if the started process has ended.
@@ -244,7 +262,7 @@ impl Host {
         ended
     }
 
-    /// Ends everything on the host at once, like a power failure. The host can be used again.
+    /// Ends all processes on the host at once. Its kernel keeps addresses, rules and mounts; see also `switch_off`.
     pub fn power_off(&mut self) -> anyhow::Result<()> {
         let (holder, deadline) = (self.holder.id(), Instant::now() + STOP_LIMIT);
         self.kill()?;
@@ -292,7 +310,7 @@ impl Host {
         })
     }
 
-    fn log_path(&self) -> PathBuf {
+    pub fn log_path(&self) -> PathBuf {
         self.dir.join("coracle.log")
     }
 
@@ -305,11 +323,8 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        if let Err(error) = self.power_off() {
+        if let Err(error) = self.switch_off() {
             eprintln!("{}: {error:#}", self.name);
         }
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
-        self.groups.remove();
     }
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::ensure;
 
 use super::{
-    Host, addresses, backup, balancers, installing, joining, life, losses, manual, policies, store, together, work,
+    Host, addresses, backup, balancers, healing, installing, joining, life, losses, manual, policies, store, together,
+    work,
 };
 use crate::kubectl::{Kubectl, eventually};
 
@@ -14,12 +15,15 @@ pub type Scenario = fn() -> anyhow::Result<()>;
 /// The longest scenario comes first, so that all lanes finish at about the same time.
 pub const ALL: &[(&str, Scenario)] = &[
     ("work_moves_off_nodes", work::moves),
+    ("an_agent_that_was_away_heals", healing::an_agent_returns),
+    ("a_thawed_server_blames_nobody", healing::a_server_thaws),
     ("hosts_do_not_disturb_each_other", apart),
     ("bad_joins_are_refused_and_tokens_live_and_end", joining::refusals_and_tokens),
     ("network_policies_are_enforced", policies::enforced),
+    ("nodes_keep_serving", super::serving::goes_on),
     ("nodes_are_load_balancers", balancers::serve),
-    ("virtual_addresses_move_with_the_leader", addresses::move_with_the_leader),
-    ("virtual_ipv6_addresses_move_with_the_leader", addresses::move_with_the_leader_ipv6),
+    ("virtual_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server),
+    ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
     ("servers_leave_and_come_back", joining::servers_leave_and_come_back),
     ("servers_without_nodes_reach_pods", joining::servers_without_nodes),
     ("one_server_and_two_agents", together::one_server_two_agents),
@@ -35,6 +39,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("a_server_that_is_cut_off_is_reset", backup::reset_apart),
     ("a_store_is_shown_limited_and_read", store::shown_limited_and_read),
     ("three_servers_compare_their_stores", store::compared),
+    ("a_damaged_store_heals", super::store_faults::heal),
     ("an_agent_starts_without_servers", life::an_agent_starts_alone),
     ("pods_outlive_restarts", life::restarts),
     ("pods_end_in_order_with_the_machine", life::the_machine_goes_down),
@@ -63,16 +68,22 @@ pub fn wait_nodes(k: &Kubectl, hosts: &mut [Host], count: usize) -> anyhow::Resu
 pub fn explained(mut hosts: Vec<Host>, scenario: impl FnOnce(&mut [Host]) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let outcome = scenario(&mut hosts);
     if outcome.is_err() {
-        if let Ok(k) = hosts[0].kubectl() {
-            for line in ["get nodes,pods -A -o wide", "get events -A --sort-by=.metadata.creationTimestamp"] {
-                println!("--- kubectl {line}\n{}", k.run(line).unwrap_or_else(|error| format!("{error:#}")));
-            }
-        }
-        for host in &hosts {
-            println!("--- {} ({})\n{}", host.name, host.address, host.log_tail(15));
-        }
+        explain(&hosts);
     }
     outcome
+}
+
+/// Prints objects and the ends of the logs.
+pub fn explain(hosts: &[Host]) {
+    if let Ok(k) = hosts[0].kubectl() {
+        for line in ["get nodes,pods -A -o wide", "get events -A --sort-by=.metadata.creationTimestamp"] {
+            let output = k.run(&format!("--request-timeout=10s {line}"));
+            println!("--- kubectl {line}\n{}", output.unwrap_or_else(|error| format!("{error:#}")));
+        }
+    }
+    for host in hosts {
+        println!("--- {} ({})\n{}", host.name, host.address, host.log_tail(15));
+    }
 }
 
 /// Two independent clusters of one server each, which share only the switch.
