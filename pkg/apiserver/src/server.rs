@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -37,11 +36,22 @@ impl Server {
         self
     }
 
-    /// Writes the bootstrap objects and starts background tasks. The server is ready when this returns.
+    /// Writes the bootstrap objects and starts background tasks. The server is ready when this returns. After a
+    /// failed write it may be called again.
     pub async fn start(&self) -> apimachinery::ApiResult<()> {
         upkeep::start(&self.0).await?;
-        self.0.started.store(true, Ordering::Release);
+        self.0.readiness.set_started();
         Ok(())
+    }
+
+    /// Checks until shutdown that this server reaches a majority. Call it before [`Self::start`], which needs one.
+    pub fn follow_majority(&self) {
+        upkeep::majority::start(&self.0);
+    }
+
+    /// Waits until the server has started and reaches a majority, or until that is not so.
+    pub async fn becomes_ready(&self, is_ready: bool) {
+        self.0.readiness.becomes(is_ready).await;
     }
 
     /// The same API without a network. Callers state their user in the request extension [`apimachinery::UserInfo`] (or

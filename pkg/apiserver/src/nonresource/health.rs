@@ -1,7 +1,6 @@
 //! `/livez`, `/readyz`, `/healthz` and `/metrics`.
 
 use std::fmt::Write as _;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apimachinery::ApiResult;
@@ -43,6 +42,9 @@ pub async fn serve(context: &Context<'_>, what: &str) -> ApiResult<Response> {
 const STORE_LIMIT: Duration = Duration::from_secs(3);
 
 async fn store(context: &Context<'_>) -> Result<(), String> {
+    if context.server.readiness.is_cut_off() {
+        return Err("no majority of the servers responds".to_owned());
+    }
     match tokio::time::timeout(STORE_LIMIT, context.registry().ready()).await {
         Ok(ready) => ready.map_err(|error| error.message().to_owned()),
         Err(_) => Err("the store did not respond in time".to_owned()),
@@ -80,7 +82,7 @@ async fn with_missing(context: &Context<'_>, response: Response) -> Response {
 }
 
 fn started(context: &Context<'_>) -> Result<(), String> {
-    if context.server.started.load(Ordering::Acquire) { Ok(()) } else { Err("not finished".to_owned()) }
+    if context.server.readiness.is_started() { Ok(()) } else { Err("not finished".to_owned()) }
 }
 
 fn running(context: &Context<'_>) -> Result<(), String> {

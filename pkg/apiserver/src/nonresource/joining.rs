@@ -10,8 +10,6 @@
 //! | `DELETE /v1-coracle/servers/NAME` | administrators | removes a server |
 //! | `GET /v1-coracle/store` | administrators | statistics of the store on all servers |
 
-use std::sync::atomic::Ordering;
-
 use apimachinery::status::Details;
 use apimachinery::{ApiError, ApiResult};
 use auth::authn::join_token::SERVER_USER;
@@ -40,7 +38,7 @@ pub fn not_yet(server: &State, parts: &Parts) -> Option<ApiError> {
     let asks_for_servers = path == SERVERS_PATH || server_name(path).is_some();
     let of_joiners = matches!(path, AUTHORITY_PATH | CONFIG_PATH) || (asks_for_servers && parts.method == Method::POST);
     let joining = server.config.joining.as_ref().filter(|_| of_joiners)?;
-    if server.started.load(Ordering::Acquire) && joining.knows_tokens() {
+    if server.readiness.is_started() && joining.knows_tokens() {
         return None;
     }
     let again = Details { retry_after_seconds: 1, ..Details::default() };

@@ -44,6 +44,13 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
     }
 }
 
+/// Whether a path is about the servers themselves, and not about the objects that they store.
+pub fn is_about_server(path: &str) -> bool {
+    matches!(path, "/version" | "/healthz" | "/livez" | "/readyz" | "/metrics")
+        || is_health_part(path)
+        || joining::is_path(path)
+}
+
 /// Matches `/readyz/ping` and the like.
 fn is_health_part(path: &str) -> bool {
     ["/healthz/", "/livez/", "/readyz/"].iter().any(|prefix| path.starts_with(prefix))

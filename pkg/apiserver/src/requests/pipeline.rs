@@ -45,6 +45,11 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     let upgrade = parts.extensions.remove::<OnUpgrade>();
     let query = Query::parse(parts.uri.query().unwrap_or(""));
     let info = RequestInfo::parse(&parts.method, parts.uri.path(), &query);
+    if !server.readiness.is_started()
+        && let Err(error) = Box::pin(wait_for_start(&server, &parts, &peer)).await
+    {
+        return respond::error(&parts, &error);
+    }
     let catalogue;
     let mut found = server.config.registry.built_in().find(info.group, info.version, info.resource);
     if found.is_none() && info.is_resource {
@@ -85,6 +90,18 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     response
 }
 
+/// Holds a request back until the server has started. Only administrators, who need no roles, may ask how it is doing.
+async fn wait_for_start(server: &State, parts: &Parts, peer: &Peer) -> ApiResult<()> {
+    if let Some(starting) = joining::not_yet(server, parts) {
+        return Err(starting);
+    }
+    let is_admin = |user: Arc<UserInfo>| user.groups.iter().any(|group| group == "system:masters");
+    if dispatch::is_about_server(parts.uri.path()) && authenticate(server, parts, peer).await.is_ok_and(is_admin) {
+        return Ok(());
+    }
+    server.readiness.started().await
+}
+
 fn uid(text: &Bytes) -> HeaderValue {
     HeaderValue::from_maybe_shared(text.clone()).unwrap_or(HeaderValue::from_static(""))
 }
@@ -109,13 +126,14 @@ async fn run<'a>(
         Some(other) => Arc::new(other),
         None => user,
     };
-    let context = Context { server, parts, info, found, query, user, upgrade: Mutex::new(upgrade) };
+    let is_in_process = peer.is_in_process();
+    let context = Context { server, parts, info, found, query, user, is_in_process, upgrade: Mutex::new(upgrade) };
     let name = selected_name(&context);
     let attributes = context.attributes(name.as_deref());
     // Like upstream, streams to kubelets need no seat, and watches only need one while they start.
     if !context.info.is_long_running() || context.info.verb == "watch" {
         let patience = limits::patience(limit);
-        enter(&context, &attributes, if peer.is_in_process() { None } else { Some(patience) }, admitted).await?;
+        enter(&context, &attributes, if is_in_process { None } else { Some(patience) }, admitted).await?;
     }
     auth::authz::require(&*server.config.authorizer, &attributes)?;
     dispatch::serve(&context, body).await

@@ -46,6 +46,11 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>) -> ApiResult<Respons
         media,
         tables,
     };
+    // Callers in this process have no other server to turn to.
+    let end = match context.is_in_process {
+        true => context.server.shutdown.clone(),
+        false => context.server.readiness.end_of_watch()?,
+    };
     let registry = context.registry();
     let reached = registry.reach_watch(&query).await;
     let events = match reached.and_then(|()| registry.watch(found.resource, context.scope(found), query)) {
@@ -63,7 +68,7 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>) -> ApiResult<Respons
         events,
         pace: Pace::default(),
         timeout: Box::pin(tokio::time::sleep(timeout)),
-        shutdown: Box::pin(context.server.shutdown.token().cancelled_owned()),
+        shutdown: Box::pin(end.token().cancelled_owned()),
     };
     let mut response = respond::stream(stream_type(media), ResponseBody::stream(frames));
     response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));

@@ -28,6 +28,8 @@ pub struct Context<'a> {
     pub found: Option<Found<'a>>,
     pub query: Query<'a>,
     pub user: Arc<UserInfo>,
+    /// Whether the caller is a part of this process.
+    pub is_in_process: bool,
     /// The connection, for requests that change the protocol. It can be taken once.
     pub upgrade: Mutex<Option<OnUpgrade>>,
 }

@@ -4,10 +4,10 @@ mod config;
 mod context;
 pub mod joining;
 mod metrics;
+mod readiness;
 pub mod snapshots;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use component_base::Shutdown;
 use fairness::Fairness;
@@ -20,6 +20,7 @@ use crate::catalogue::{discovery, openapi};
 use crate::outbound::usage::Collector;
 use crate::outbound::{Conversion, KubeletDialer, Outbound};
 use metrics::Metrics;
+use readiness::Readiness;
 
 pub use config::{ClientAuthorities, Config};
 pub use context::{Context, META, method_not_allowed};
@@ -37,8 +38,7 @@ pub struct State {
     openapi: openapi::Custom,
     /// Signals that a ClusterRole has changed, so that aggregating ones are updated.
     pub roles_changed: Arc<Notify>,
-    /// Bootstrap objects are written and policies are loaded.
-    pub started: AtomicBool,
+    pub readiness: Readiness,
     /// Ends watches and other long responses.
     pub shutdown: Shutdown,
 }
@@ -56,7 +56,7 @@ impl State {
             discovery: discovery::Discovery::default(),
             openapi: openapi::Custom::default(),
             roles_changed: Arc::default(),
-            started: AtomicBool::new(false),
+            readiness: Readiness::new(&shutdown),
             config,
             shutdown,
         }

@@ -103,6 +103,15 @@ pub fn at_start(server: &State) -> BTreeSet<String> {
     leases.iter().filter_map(address_of).map(str::to_owned).chain([own]).collect()
 }
 
+/// Watches the Leases of all servers, starting at the newest revision.
+pub fn watch_leases(server: &State) -> ApiResult<registry::Watch> {
+    let writer = Writer::of(server);
+    let (registry, found) = (writer.registry, writer.found(GROUP, "leases")?);
+    let selection = Selection::parse(found.resource, SELECTOR, "")?;
+    let query = WatchQuery { selection, resource_version: registry.revision().to_string(), ..WatchQuery::default() };
+    registry.watch(found.resource, Some(NAMESPACE), query)
+}
+
 /// Maintains the endpoints until shutdown.
 pub async fn run(server: Arc<State>) -> ApiResult<()> {
     if server.config.advertise_address.is_loopback() {
@@ -111,14 +120,12 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
         return Ok(());
     }
     let own = format!("{PREFIX}{}", server.config.name);
-    let registry = server.config.registry.clone();
-    let Some(found) = registry.built_in().newest(GROUP, "leases") else { return Ok(()) };
-    let selection = Selection::parse(found.resource, SELECTOR, "")?;
-    let query = WatchQuery { selection, resource_version: registry.revision().to_string(), ..WatchQuery::default() };
-    let mut watch = registry.watch(found.resource, Some(NAMESPACE), query)?;
+    let mut watch = watch_leases(&server)?;
     let (mut seen, mut next_renewal) = (Sightings::default(), Instant::now());
     let mut renewed = Instant::now();
     loop {
+        // Without a majority, a write would only fail and delay the next attempt.
+        server.readiness.becomes(true).await;
         let before = renewed;
         let several = server.config.one_of_several || leases(&server).iter().any(|lease| lease.name() != own);
         if several && Instant::now() >= next_renewal {
@@ -159,8 +166,8 @@ pub async fn leave(server: &State) -> ApiResult<()> {
     let leases = leases(server);
     let others = leases.iter().filter(|lease| lease.name() != own).filter_map(address_of);
     let others: BTreeSet<String> = others.map(str::to_owned).collect();
-    if others.is_empty() {
-        // Without other servers, an empty list would not help anyone.
+    if others.is_empty() || server.readiness.is_cut_off() {
+        // Without other servers, an empty list would not help anyone. Without a majority, the write would only wait.
         return Ok(());
     }
     remove(server, &own).await?;

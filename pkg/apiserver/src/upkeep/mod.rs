@@ -12,6 +12,7 @@ mod bootstrap;
 mod definitions;
 mod endpoints;
 mod flow_control;
+pub mod majority;
 mod restore;
 mod writer;
 
