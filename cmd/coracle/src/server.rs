@@ -15,6 +15,7 @@ mod local_node;
 pub mod loops;
 mod open_store;
 mod quota_usage;
+mod readiness;
 mod remove_deleted_servers;
 mod snapshots;
 mod store_metrics;
@@ -22,14 +23,12 @@ mod store_report;
 mod token_signer;
 mod virtual_addresses;
 
-use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
 use backup::SnapshotKeeper;
 use client::Client;
 use component_base::Shutdown;
-use membership::{explain_removal, reset, wait_until_removed, warn_if_even};
+use membership::{reset, wait_until_removed, warn_if_even};
 use storage::Storage;
 use tokio::net::TcpListener;
 
@@ -38,61 +37,46 @@ use crate::agent::node::{CheckedNode, LocalNode};
 use crate::flags::ServerOptions;
 use crate::server::authentication::Authentication;
 use crate::server::context::ServerContext;
+use crate::server::virtual_addresses::VirtualAddresses;
 use crate::system::{memory, service};
+
+/// How long the node waits for a majority at the start. It is enough to learn that this server was removed.
+const MAJORITY_PATIENCE: Duration = Duration::from_secs(1);
 
 pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let started = Instant::now();
     let Checked { authentication, node, runnable_node, listener, peer_listener } = check(&options).await?;
     let joining = join_cluster::begin(&options, &node.name).await?;
     let context = ServerContext::prepare(options, authentication, &node)?;
-    // The control loops stop first: they still release their Leases through the API server.
-    let (shutdown, loops_shutdown) = (Shutdown::new(), Shutdown::new());
+    let stages = Stages::default();
     let accepts_servers = peer_listener.is_some();
     let storage = open_store::open(&context, peer_listener, joining).await?;
     store_metrics::register_all(&storage);
-    let members = storage.members().await.len();
+    let members = storage.member_ids().len();
     warn_if_even(members);
     let snapshots = snapshots::keeper(&context, storage.clone());
     let server =
-        api_server::build(&context, storage.clone(), snapshots.clone(), accepts_servers, members > 1, &shutdown)?;
+        api_server::build(&context, storage.clone(), snapshots.clone(), accepts_servers, members > 1, &stages.api)?;
     let serving = server.clone();
-    shutdown.spawn(async move {
+    stages.api.spawn(async move {
         if let Err(error) = serving.serve(listener).await {
             tracing::error!(%error, "the API server stopped");
         }
     });
     // The kubeconfig must exist when the server reports that it is ready.
     kubeconfig::write(&context)?;
-    server.start().await.map_err(|error| explain_removal(&storage, anyhow!("{error}")))?;
-    let admin = clients::admin(&server);
-    join_tokens::publish(admin.clone(), &context).await.map_err(|error| explain_removal(&storage, error))?;
-    tracing::info!(
-        address = %SocketAddr::new(context.options.api.bind_address, context.options.api.https_listen_port),
-        kubeconfig = %context.options.api.write_kubeconfig.display(),
-        seconds = started.elapsed().as_secs_f32(),
-        "the API server is ready"
-    );
-    storage.set_unready(None);
-    reset::forget_snapshot_settings(&context.options.common.data_dir);
+    server.follow_majority();
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
-    let running = Running { context: &context, server: &server, storage: &storage, admin, has_others: members > 1 };
-    running.start_loops(snapshots, &loops_shutdown)?;
-    memory::keep_small(&loops_shutdown);
-    if let Some(checked) = runnable_node {
-        running.start_node(checked, &node, &loops_shutdown)?;
-    }
-    service::notify("READY=1");
+    let (admin, addresses) = (clients::admin(&server), VirtualAddresses::default());
+    let running =
+        Running { context: &context, server: &server, storage: &storage, admin, node: &node, addresses, stages };
     let outcome = tokio::select! {
+        biased;
         signal = service::wait_for_signal() => signal,
         removed = wait_until_removed(&storage) => Err(removed),
+        Err(error) = running.start(runnable_node, snapshots, started) => Err(error),
     };
-    service::notify("STOPPING=1");
-    storage.set_unready(Some("is stopping"));
-    virtual_addresses::pass_on(&context, &storage).await;
-    service::stop_pods_if_machine_stops(machine_shutdown).await;
-    tracing::info!("stopping; containers keep running");
-    service::stop([loops_shutdown, shutdown]).await;
-    storage.shutdown().await;
+    running.stop(machine_shutdown).await;
     outcome
 }
 
@@ -124,30 +108,84 @@ async fn check(options: &ServerOptions) -> anyhow::Result<Checked> {
     Ok(Checked { authentication, node, runnable_node, listener, peer_listener })
 }
 
-/// A server whose API is ready.
+/// The parts of a server, in the order in which they stop.
+#[derive(Default)]
+struct Stages {
+    gateway: Shutdown,
+    /// They still release their Leases through the API server.
+    loops: Shutdown,
+    api: Shutdown,
+    /// The last responses of the gateway and the API server come from them.
+    addresses: Shutdown,
+}
+
+/// A server whose store is open.
 struct Running<'a> {
     context: &'a ServerContext,
     server: &'a apiserver::Server,
     storage: &'a Storage,
     admin: Client,
-    /// Whether the cluster has other servers.
-    has_others: bool,
+    node: &'a LocalNode,
+    addresses: VirtualAddresses,
+    stages: Stages,
 }
 
 impl Running<'_> {
-    fn start_loops(&self, snapshots: SnapshotKeeper, shutdown: &Shutdown) -> anyhow::Result<()> {
-        self.context.certificates.keep_renewed(shutdown);
-        dns_service::start(&self.context.options, self.admin.clone(), shutdown);
-        remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
-        ingress::start(self.context, self.server, self.admin.clone(), shutdown);
-        virtual_addresses::start(self.context, self.storage, self.admin.clone(), shutdown);
-        snapshots::start_schedule(snapshots, &self.context.options.snapshots, self.admin.clone(), shutdown);
-        elected_loops::start(self.context, self.server, self.has_others, shutdown)
+    async fn start(
+        &self,
+        node: Option<CheckedNode>,
+        snapshots: SnapshotKeeper,
+        started: Instant,
+    ) -> anyhow::Result<()> {
+        let mut ready = Box::pin(readiness::reach(self.context, self.server, self.storage, started));
+        let is_ready = tokio::select! {
+            outcome = &mut ready => outcome.map(|()| true)?,
+            () = tokio::time::sleep(MAJORITY_PATIENCE), if !self.storage.is_alone() => false,
+        };
+        self.start_data_plane(node)?;
+        if !is_ready {
+            ready.await?;
+        }
+        self.start_loops(snapshots)?;
+        self.storage.set_unready(None);
+        service::notify("READY=1");
+        Ok(())
     }
 
-    fn start_node(&self, checked: CheckedNode, node: &LocalNode, shutdown: &Shutdown) -> anyhow::Result<()> {
-        local_node::start_role_label(&node.name, self.admin.clone(), shutdown);
-        let clients = clients::of_node(self.server, &node.name);
-        components::start(checked, node, clients, &local_node::kubelet_tls(self.context), shutdown)
+    /// Starts what applications need. Without a majority, it works from the last known state.
+    fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
+        let shutdown = &self.stages.loops;
+        self.context.certificates.keep_renewed(shutdown);
+        memory::keep_small(shutdown);
+        let has_routes = ingress::start(self.context, self.server, self.node, &self.stages.gateway);
+        self.addresses.start(self.context, self.server, self.storage, has_routes, &self.stages.addresses);
+        let Some(checked) = node else { return Ok(()) };
+        local_node::start_role_label(&self.node.name, self.admin.clone(), shutdown);
+        let clients = clients::of_node(self.server, &self.node.name);
+        components::start(checked, self.node, clients, &local_node::kubelet_tls(self.context), shutdown)
+    }
+
+    fn start_loops(&self, snapshots: SnapshotKeeper) -> anyhow::Result<()> {
+        let shutdown = &self.stages.loops;
+        remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
+        dns_service::start(&self.context.options, self.admin.clone(), shutdown);
+        ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
+        snapshots::start_schedule(snapshots, &self.context.options.snapshots, self.admin.clone(), shutdown);
+        elected_loops::start(self.context, self.server, !self.storage.is_alone(), shutdown)
+    }
+
+    async fn stop(self, machine: Option<kubelet::shutdown::Settings>) {
+        service::notify("STOPPING=1");
+        self.storage.set_unready(Some("is stopping"));
+        self.addresses.hand_over().await;
+        // A server of an older version takes the addresses only when it leads.
+        if self.context.options.virtual_addresses.is_used() {
+            self.storage.hand_over().await;
+        }
+        service::stop_pods_if_machine_stops(machine).await;
+        tracing::info!("stopping; containers keep running");
+        let Stages { gateway, loops, api, addresses } = self.stages;
+        service::stop([gateway, loops, api, addresses]).await;
+        self.storage.shutdown().await;
     }
 }

@@ -1,11 +1,12 @@
 //! The endpoints of a Service's port.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
+use reachability::Unreachable;
 
 use crate::types::{EndpointSlice, PortReference, Service};
 
@@ -24,6 +25,34 @@ pub enum Protocol {
 pub struct Endpoints {
     pub protocol: Protocol,
     pub addresses: Vec<SocketAddr>,
+    /// The names of their nodes, where known.
+    pub nodes: BTreeMap<SocketAddr, String>,
+}
+
+impl Endpoints {
+    /// The endpoint at a place of the round. The round has only the best ones: on a node that can be reached, not
+    /// `tried` yet, and on no node that was tried.
+    pub fn choose(&self, place: usize, tried: &[SocketAddr], unreachable: &Unreachable) -> Option<SocketAddr> {
+        let pick = |round: &[SocketAddr]| Some(round[place.checked_rem(round.len())?]);
+        if tried.is_empty() && unreachable.is_empty() {
+            return pick(&self.addresses);
+        }
+        let flaws = |address: &SocketAddr| {
+            let shares_node = tried.iter().any(|other| self.nodes.get(other) == self.nodes.get(address));
+            (self.is_on(*address, unreachable), tried.contains(address), shares_node)
+        };
+        let least = self.addresses.iter().map(flaws).min()?;
+        pick(&self.addresses.iter().copied().filter(|address| flaws(address) == least).collect::<Vec<_>>())
+    }
+
+    /// Whether the node of an endpoint cannot be reached, while that of another can.
+    pub fn is_avoided(&self, address: SocketAddr, unreachable: &Unreachable) -> bool {
+        self.is_on(address, unreachable) && self.addresses.iter().any(|other| !self.is_on(*other, unreachable))
+    }
+
+    fn is_on(&self, address: SocketAddr, nodes: &Unreachable) -> bool {
+        !nodes.is_empty() && nodes.includes(self.nodes.get(&address).map_or("", String::as_str), address.ip())
+    }
 }
 
 /// A port of a Service, whose endpoints can be replaced while requests use it.
@@ -58,7 +87,7 @@ pub struct BackendPort {
 /// Returns the ready endpoints of a port, or those that still serve while they stop if none is ready.
 pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<EndpointSlice>]) -> Endpoints {
     let Some(service_port) = service.port(&wanted.port) else { return Endpoints::default() };
-    let (mut ready, mut serving) = (BTreeSet::new(), BTreeSet::new());
+    let (mut ready, mut serving, mut nodes) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
     for slice in slices {
         let number = slice.ports.iter().find(|candidate| candidate.name == service_port.name).and_then(|p| p.port);
         let Some(number) = number else { continue };
@@ -66,6 +95,7 @@ pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<End
             // Further addresses lead to the same endpoint.
             let Some(ip) = endpoint.addresses.first().and_then(|text| text.parse::<IpAddr>().ok()) else { continue };
             let address = SocketAddr::new(ip, number);
+            nodes.extend(endpoint.node_name.clone().map(|name| (address, name)));
             let is_ready = endpoint.conditions.ready.unwrap_or(true);
             if is_ready {
                 ready.insert(address);
@@ -81,7 +111,7 @@ pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<End
         "https" | "HTTPS" | "kubernetes.io/wss" => Protocol::Https,
         _ => Protocol::Http1,
     };
-    Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }) }
+    Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }), nodes }
 }
 
 /// A Service with two families has two slices for the same pods. IPv4 is preferred.
@@ -99,6 +129,26 @@ mod tests {
     fn slice(port: u16, endpoints: Value) -> Arc<EndpointSlice> {
         let ports = json!([{ "name": "web", "port": port }, { "name": "grpc", "port": port + 1 }]);
         Arc::new(serde_json::from_value(json!({ "ports": ports, "endpoints": endpoints })).unwrap())
+    }
+
+    #[test]
+    fn requests_avoid_unreachable_nodes_and_those_that_failed_them() {
+        let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
+        let nodes = BTreeMap::from([(1, "a"), (2, "a"), (3, "b")].map(|(port, node)| (at(port), node.to_owned())));
+        let endpoints = Endpoints { addresses: nodes.keys().copied().collect(), nodes, ..Endpoints::default() };
+        for (dead, tried, expected) in [
+            (&[][..], &[][..], [1, 2, 3]),
+            (&["b"], &[], [1, 2, 1]),
+            (&["a", "b"], &[], [1, 2, 3]),
+            (&[], &[at(1)], [3, 3, 3]),
+            (&["b"], &[at(1)], [2, 2, 2]),
+            (&["a"], &[at(3)], [3, 3, 3]),
+        ] {
+            let unreachable = Unreachable::new(dead.iter().map(ToString::to_string), []);
+            let round = [0, 1, 2].map(|place| endpoints.choose(place, tried, &unreachable).unwrap().port());
+            assert_eq!(round, expected, "{dead:?} {tried:?}");
+            assert_eq!(endpoints.is_avoided(at(3), &unreachable), dead == ["b"]);
+        }
     }
 
     #[test]

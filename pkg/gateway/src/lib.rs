@@ -16,6 +16,7 @@ mod changes;
 mod class;
 mod compile;
 mod connection;
+mod detour;
 mod filters;
 mod gateway_api;
 mod headers;
@@ -36,15 +37,19 @@ mod table;
 mod tests;
 mod transport;
 mod types;
+mod writes;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::task::supervise;
+use reachability::Peers;
 use tokio::sync::watch;
 
+pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
 use crate::ports::Ports;
 use crate::proxy::Proxy;
@@ -53,6 +58,8 @@ use crate::sync::{IngressPorts, Sync};
 
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
+/// At a shutdown, the time for clients that are just connecting to send their request.
+const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub struct Config {
@@ -63,19 +70,24 @@ pub struct Config {
     pub node: String,
     /// Whether Gateways get addresses of their own, from the controller for load balancers.
     pub has_pool: bool,
+    /// The address of all servers together.
+    pub virtual_address: Option<IpAddr>,
+    /// Tells which nodes cannot be reached.
+    pub peers: Peers,
+    /// Whether rules of the kernel take care of new connections between a shutdown and the next start.
+    pub has_detour: bool,
+    /// Is told whether the gateway has its routes.
+    pub has_routes: watch::Sender<bool>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{}", client::raw::root_cause(.0))]
-    Api(#[from] kube::Error),
     #[error("the certificate for hosts without one: {0}")]
     Certificate(#[from] pki::Error),
 }
 
 /// Serves the cluster's Ingresses and Gateways until `shutdown`.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    class::create_class(config.informers.client()).await?;
     serve(config, IngressPorts { http: HTTP_PORT, https: HTTPS_PORT }, shutdown).await
 }
 
@@ -86,24 +98,54 @@ pub async fn remove_classes(client: &Client) -> Result<(), kube::Error> {
 }
 
 async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) -> Result<(), Error> {
-    let stop = StopOnDrop(shutdown.child());
-    let watched = config.informers.clone();
-    supervise("ingress status", &stop.0, move || status::run(watched.clone()));
-    let proxy = Arc::new(Proxy::new(shutdown.clone()));
-    let ports = Ports::new(config.address, proxy.clone(), shutdown.clone());
-    let (patches, wanted) = watch::channel(Patches::default());
-    let client = config.informers.client().clone();
-    supervise("gateway status", &stop.0, move || gateway_api::writer::run(client.clone(), wanted.clone()));
-    let mut sync = Sync::new(config, ingress_ports, proxy, ports, patches)?;
-    shutdown.race(sync.follow()).await.unwrap_or(Ok(())).map_err(Error::from)
+    let tasks = Tasks { own: Shutdown::new(), parent: shutdown.clone() };
+    let patches = start_writers(&config, &tasks.own);
+    let proxy = Arc::new(Proxy::new(config.peers.clone(), tasks.own.clone()));
+    let ports = Ports::new(config.address, proxy.clone(), tasks.own.clone());
+    let mut sync = Sync::new(config.clone(), ingress_ports, proxy.clone(), ports, patches)?;
+    let serving = async {
+        sync.load().await?;
+        if config.has_detour {
+            detour::end().await;
+        }
+        config.has_routes.send_replace(true);
+        sync.follow().await
+    };
+    let outcome = shutdown.race(serving).await;
+    config.has_routes.send_replace(false);
+    let sites = sync.open_sites();
+    if config.has_detour && !sites.is_empty() {
+        detour::begin(&config, &sites).await;
+        proxy.send_clients_away();
+        tokio::time::sleep(LAST_REQUESTS).await;
+    }
+    Ok(outcome.unwrap_or(Ok(()))?)
 }
 
-/// Ends the tasks of a run that failed, before the next one starts its own.
-struct StopOnDrop(Shutdown);
+/// Starts the tasks that write to the API. Returns where the statuses of the Gateway API go.
+fn start_writers(config: &Config, shutdown: &Shutdown) -> watch::Sender<Patches> {
+    let (client, stop) = (config.informers.client().clone(), shutdown.clone());
+    shutdown.spawn(async move { stop.race(writes::insist("the IngressClass", || class::create_class(&client))).await });
+    let (informers, virtual_address) = (config.informers.clone(), config.virtual_address);
+    supervise("ingress status", shutdown, move || status::run(informers.clone(), virtual_address));
+    let (patches, wanted) = watch::channel(Patches::default());
+    let client = config.informers.client().clone();
+    supervise("gateway status", shutdown, move || gateway_api::writer::run(client.clone(), wanted.clone()));
+    patches
+}
 
-impl Drop for StopOnDrop {
+/// The tasks of one run. They end with it, which is later than the shutdown, or earlier if it fails.
+struct Tasks {
+    own: Shutdown,
+    /// Waits for them.
+    parent: Shutdown,
+}
+
+impl Drop for Tasks {
     fn drop(&mut self) {
-        self.0.trigger();
+        self.own.trigger();
+        let own = self.own.clone();
+        self.parent.spawn(async move { own.drained(listener::DRAIN_LIMIT).await });
     }
 }
 

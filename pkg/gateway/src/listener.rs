@@ -34,7 +34,7 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// close theirs after 60 s.
 const HEAD_LIMIT: Duration = Duration::from_secs(75);
 /// How long open requests may take after shutdown is requested.
-const DRAIN_LIMIT: Duration = Duration::from_secs(8);
+pub const DRAIN_LIMIT: Duration = Duration::from_secs(8);
 
 pub struct Listener(pub TcpListener);
 

@@ -91,7 +91,7 @@ impl Ports {
         let bound = match address.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Listener::bind_all(address.port()),
             ip if ip == self.address => Listener::bind(address),
-            // Only the leading server has the address.
+            // Only one server has the address.
             _ => Listener::bind_early(address),
         };
         let port = address.port();
@@ -122,6 +122,12 @@ impl Ports {
             true => std::future::pending().await,
             false => tokio::time::sleep(RETRY).await,
         }
+    }
+
+    /// The sites that accept connections.
+    pub fn open_sites(&self) -> Vec<Site> {
+        let doors = self.doors.load();
+        doors.iter().map(|(site, _)| *site).filter(|site| self.open.contains_key(&self.socket(site))).collect()
     }
 
     /// The ports that cannot be opened.

@@ -1,6 +1,7 @@
 //! Handles a request: finds its route, sends it to an endpoint and passes the response on.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -12,6 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use reachability::Peers;
 
 use crate::Origin;
 use crate::backend::Backend;
@@ -44,12 +46,25 @@ type Outcome = Result<Response<ResponseBody>, Refusal>;
 pub struct Proxy {
     routes: ArcSwap<Routes>,
     transport: Arc<Transport>,
+    peers: Peers,
+    is_leaving: AtomicBool,
     shutdown: Shutdown,
 }
 
 impl Proxy {
-    pub fn new(shutdown: Shutdown) -> Self {
-        Self { routes: ArcSwap::default(), transport: Arc::new(Transport::new()), shutdown }
+    pub fn new(peers: Peers, shutdown: Shutdown) -> Self {
+        Self {
+            routes: ArcSwap::default(),
+            transport: Arc::new(Transport::new()),
+            peers,
+            is_leaving: AtomicBool::new(false),
+            shutdown,
+        }
+    }
+
+    /// Ends each HTTP/1 connection with its next response. Closing one between two requests could lose the second.
+    pub fn send_clients_away(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
     }
 
     /// Replaces all routes. Requests that have their route are not affected.
@@ -72,8 +87,12 @@ impl Proxy {
             Err(refusal) => return refusal.response(is_grpc),
         };
         let asked = Asked { host: host.as_ref(), name: &name, prefix, origin };
+        let is_http1 = request.version() < Version::HTTP_2;
         let served = self.serve(request, &rule, asked).await;
-        let response = served.unwrap_or_else(|refusal| refusal.response(is_grpc));
+        let mut response = served.unwrap_or_else(|refusal| refusal.response(is_grpc));
+        if is_http1 && self.is_leaving.load(Ordering::Relaxed) {
+            response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+        }
         metrics.record(response.status(), started.elapsed());
         response
     }
@@ -126,17 +145,27 @@ impl Proxy {
     async fn forward(&self, backend: &Backend, parts: Parts, body: RequestBody, limit: Duration) -> Outcome {
         let (first, may_repeat) = (backend.next(), parts.method.is_idempotent());
         let mut outcome = Refusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");
-        for attempt in 0..ATTEMPTS_MAX {
+        let (mut tried, mut unreachable) = (Vec::new(), self.peers.subscribe());
+        while tried.len() < ATTEMPTS_MAX {
             // Read each time: a pod that has just gone is not tried again.
             let endpoints = backend.endpoints();
-            let index = first.wrapping_add(attempt).checked_rem(endpoints.addresses.len());
-            let Some(address) = index.map(|index| endpoints.addresses[index]) else { break };
+            let Some(address) = endpoints.choose(first, &tried, &unreachable.borrow()) else { break };
             let request = Request::from_parts(parts.clone(), body.clone());
-            let error = match self.transport.send(address, endpoints.protocol, request, limit).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
+            let error = tokio::select! {
+                biased;
+                sent = self.transport.send(address, endpoints.protocol, request, limit) => match sent {
+                    Ok(response) => return Ok(response),
+                    Err(error) => error,
+                },
+                // An open connection to a dead machine would stay silent for many minutes.
+                Ok(_) = unreachable.wait_for(|nodes| endpoints.is_avoided(address, nodes)) => {
+                    SendError::Interrupted("its node cannot be reached".into())
+                }
             };
-            tracing::debug!(%address, %error, attempt, "an endpoint did not respond");
+            tried.push(address);
+            if client::should_log(("endpoint", address, std::mem::discriminant(&error))) {
+                tracing::warn!(%address, node = endpoints.nodes.get(&address), %error, "an endpoint did not respond");
+            }
             outcome = match error {
                 SendError::Slow => Refusal::SLOW,
                 _ => Refusal(StatusCode::BAD_GATEWAY, "the endpoint did not respond"),
@@ -154,8 +183,7 @@ impl Proxy {
     fn mirror<'a>(&self, mirrors: impl Iterator<Item = &'a Mirror>, parts: &Parts, body: &RequestBody) {
         for Mirror { backend, share: (wanted, of) } in mirrors {
             let endpoints = backend.endpoints();
-            let index = backend.next().checked_rem(endpoints.addresses.len());
-            let Some(address) = index.map(|index| endpoints.addresses[index]) else { continue };
+            let Some(address) = endpoints.choose(backend.next(), &[], &self.peers.unreachable()) else { continue };
             if part_of(*of).is_none_or(|place| place >= *wanted) {
                 continue;
             }

@@ -1,6 +1,8 @@
-//! Tells users where their Ingresses are served: at the addresses of the servers' nodes.
+//! Tells users where their Ingresses are served: at the servers' virtual address, or at those of their nodes.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Client, Informer, Informers, Scope};
@@ -9,15 +11,16 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use crate::class::OwnClasses;
-use crate::types::{Ingress, IngressClass, Node, Owner};
+use crate::types::{Ingress, IngressClass, Metadata, Node, Owner};
+use crate::writes::{RETRY, StatusWrites};
 
 /// The label of nodes that also run a server.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 /// The field manager by which a status of the gateway is recognized.
 const MANAGER: &str = "coracle-ingress";
 
-/// Keeps the status of all own Ingresses up to date. Ends only with an error.
-pub async fn run(informers: Informers) -> Result<(), kube::Error> {
+/// Keeps the status of all own Ingresses up to date.
+pub async fn run(informers: Informers, virtual_address: Option<IpAddr>) -> Result<(), Infallible> {
     let ingresses = informers.get::<Ingress>(Scope::all());
     let classes = informers.get::<IngressClass>(Scope::all());
     tokio::join!(ingresses.synced(), classes.synced());
@@ -25,19 +28,23 @@ pub async fn run(informers: Informers) -> Result<(), kube::Error> {
     let nodes = informers.get::<Node>(Scope::all().labels(CONTROL_PLANE));
     let mut changes = (ingresses.subscribe(), classes.subscribe(), nodes.subscribe());
     nodes.synced().await;
+    let mut writes = StatusWrites::default();
     loop {
         while changes.0.try_next().is_some() || changes.1.try_next().is_some() || changes.2.try_next().is_some() {}
-        let addresses = find_addresses(&nodes.store().list());
+        let addresses = find_live_addresses(&nodes.store().list(), virtual_address);
         let classes_of_ours = OwnClasses::find(&classes.store().list());
         // Without a node, no address is better known than the old ones.
         let all = if addresses.is_empty() { Vec::new() } else { ingresses.store().list() };
+        writes.forget_old();
+        let mut is_done = true;
         for ingress in all.iter().filter(|ingress| classes_of_ours.include(ingress)) {
-            update(informers.client(), ingress, &addresses).await?;
+            is_done &= update(informers.client(), ingress, &addresses, &mut writes).await;
         }
         tokio::select! {
             _ = changes.0.next() => {}
             _ = changes.1.next() => {}
             _ = changes.2.next() => {}
+            () = tokio::time::sleep(RETRY), if !is_done => {}
         }
     }
 }
@@ -59,34 +66,35 @@ async fn wait_for_own(ingresses: &Informer<Ingress>, classes: &Informer<IngressC
 
 /// The external addresses of the nodes, or the internal ones of nodes without.
 pub fn find_addresses(nodes: &[Arc<Node>]) -> BTreeSet<String> {
-    let of_node = |node: &Arc<Node>| {
-        let of_kind = |kind: &str| -> Vec<String> {
-            let addresses = node.status.addresses.iter().filter(|address| address.kind == kind);
-            addresses.map(|address| address.address.clone()).collect()
-        };
-        let external = of_kind("ExternalIP");
-        if external.is_empty() { of_kind("InternalIP") } else { external }
-    };
-    nodes.iter().flat_map(of_node).collect()
+    let kind = |node: &Node| if node.addresses("ExternalIP").next().is_some() { "ExternalIP" } else { "InternalIP" };
+    nodes.iter().flat_map(|node| node.addresses(kind(node))).cloned().collect()
 }
 
-async fn update(client: &Client, ingress: &Ingress, addresses: &BTreeSet<String>) -> Result<(), kube::Error> {
+/// The addresses that clients should use: those of the Ready nodes, or of all if none is. The virtual address replaces
+/// those of its family.
+pub fn find_live_addresses(nodes: &[Arc<Node>], virtual_address: Option<IpAddr>) -> BTreeSet<String> {
+    let ready: Vec<_> = nodes.iter().filter(|node| node.is_ready()).cloned().collect();
+    let mut addresses = find_addresses(if ready.is_empty() { nodes } else { &ready });
+    if let Some(shared) = virtual_address {
+        addresses.retain(|address| address.contains(':') != shared.is_ipv6());
+        addresses.insert(shared.to_string());
+    }
+    addresses
+}
+
+/// Returns false if it has to be tried again.
+async fn update(client: &Client, ingress: &Ingress, addresses: &BTreeSet<String>, writes: &mut StatusWrites) -> bool {
     let current = ingress.status.load_balancer.ingress.iter().map(|address| &address.ip);
     if current.eq(addresses) || is_foreign(ingress) {
-        return Ok(());
+        return true;
     }
+    let Metadata { namespace, name, resource_version, .. } = &ingress.metadata;
     let wanted: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip })).collect();
-    let patch = Patch::Merge(json!({
-        "metadata": { "resourceVersion": ingress.metadata.resource_version },
-        "status": { "loadBalancer": { "ingress": wanted } },
-    }));
+    let status = json!({ "loadBalancer": { "ingress": wanted } });
+    let patch = Patch::Merge(json!({ "metadata": { "resourceVersion": resource_version }, "status": status }));
     let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-    let api: Api<ApiIngress> = Api::namespaced(client.clone(), &ingress.metadata.namespace);
-    match api.patch_status(&ingress.metadata.name, &parameters, &patch).await {
-        // It was deleted or changed in the meantime. A change leads to another look.
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
-        patched => patched.map(drop),
-    }
+    let api: Api<ApiIngress> = Api::namespaced(client.clone(), namespace);
+    writes.write(&format!("Ingress {namespace}/{name}"), &status, api.patch_status(name, &parameters, &patch)).await
 }
 
 /// Whether somebody else has set the addresses. They stay.
@@ -98,6 +106,20 @@ fn is_foreign(ingress: &Ingress) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_get_live_addresses() {
+        let nodes = [(1, "True"), (2, "Unknown")].map(|(number, ready)| -> Arc<Node> {
+            let addresses =
+                ["10.0.0.", "fd00::"].map(|net| json!({ "type": "InternalIP", "address": format!("{net}{number}") }));
+            let status = json!({ "addresses": addresses, "conditions": [{ "type": "Ready", "status": ready }] });
+            Arc::new(serde_json::from_value(json!({ "status": status })).unwrap())
+        });
+        let live = |nodes, shared: &str| Vec::from_iter(find_live_addresses(nodes, shared.parse().ok()));
+        assert_eq!(live(&nodes, ""), ["10.0.0.1", "fd00::1"]);
+        assert_eq!(live(&nodes[1..], ""), ["10.0.0.2", "fd00::2"]);
+        assert_eq!(live(&nodes, "10.0.0.9"), ["10.0.0.9", "fd00::1"]);
+    }
 
     #[test]
     fn addresses_of_others_stay() {

@@ -147,10 +147,19 @@ impl Sync {
         })
     }
 
-    /// Applies changes as they come. The first is applied at once; many at a time share an update.
-    pub async fn follow(&mut self) -> Result<(), pki::Error> {
+    /// Waits until all objects are known, and only then opens the ports.
+    pub async fn load(&mut self) -> Result<(), pki::Error> {
         // After a restart, clients must not notice that some routes are known earlier than others.
         let _ = tokio::time::timeout(LOADING_MAX, self.gateway_api.load()).await;
+        self.update().await
+    }
+
+    pub fn open_sites(&self) -> Vec<Site> {
+        self.ports.open_sites()
+    }
+
+    /// Applies changes as they come. The first is applied at once; many at a time share an update.
+    pub async fn follow(&mut self) -> Result<(), pki::Error> {
         loop {
             tokio::select! {
                 () = self.pending.changed() => {}

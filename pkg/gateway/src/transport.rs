@@ -17,7 +17,8 @@ use crate::body::{BoxError, RequestBody, ResponseBody};
 use crate::connection::PROBE_EVERY;
 use crate::http2_pool::Http2Pool;
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+/// The kernel would repeat its first packet after this time. An attempt at another endpoint has better chances.
+const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 /// Time from the start of a request to the head of its response. Large uploads and long polls fit.
 pub const RESPONSE_LIMIT: Duration = Duration::from_secs(24 * 3600);
 /// How long an unused HTTP/1 connection is kept. Few servers close them earlier.
@@ -27,12 +28,18 @@ const IDLE_MAX: usize = 256;
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     /// The endpoint has seen nothing of the request.
-    #[error("cannot connect: {0}")]
+    #[error("cannot connect: {}", root_cause(.0))]
     Unreachable(BoxError),
-    #[error("no response: {0}")]
+    #[error("no response: {}", root_cause(.0))]
     Interrupted(BoxError),
     #[error("no response in time")]
     Slow,
+}
+
+/// The outer errors only say that a request failed.
+fn root_cause(error: &BoxError) -> String {
+    let outer: &dyn std::error::Error = &**error;
+    std::iter::successors(Some(outer), |error| error.source()).last().unwrap_or(outer).to_string()
 }
 
 pub struct Transport {

@@ -189,8 +189,9 @@ impl EndpointSlice {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Endpoint {
+    pub node_name: Option<String>,
     pub addresses: Vec<String>,
     pub conditions: Conditions,
 }
@@ -233,11 +234,31 @@ pub struct Node {
     pub status: NodeStatus,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+impl Node {
+    pub fn is_ready(&self) -> bool {
+        self.status.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status == "True")
+    }
+
+    pub fn addresses(&self, kind: &'static str) -> impl Iterator<Item = &String> {
+        self.status.addresses.iter().filter(move |address| address.kind == kind).map(|address| &address.address)
+    }
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
 pub struct NodeStatus {
     #[serde(deserialize_with = "client::null_as_empty")]
     pub addresses: Vec<NodeAddress>,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub conditions: Vec<NodeCondition>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct NodeCondition {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub status: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 use storage::Storage;
 
-/// How long a member may take, after a start, to find the others and catch up.
-const READY_LIMIT: Duration = Duration::from_secs(120);
+/// How long a member waits for the others before it says so again.
+const READY_LIMIT: Duration = Duration::from_secs(300);
 
 const REMOVED: &str = "this server was removed from its cluster; to join again, start it once with --server, --token and \
                        --resync, which moves its data aside";
@@ -30,12 +30,11 @@ pub async fn wait_for_others(storage: &Storage) -> anyhow::Result<()> {
         return Ok(());
     }
     tracing::info!("waiting for the other servers");
-    if let Err(error) = storage.ready(READY_LIMIT).await {
+    while let Err(error) = storage.ready(READY_LIMIT).await {
         if storage.is_removed() {
             return Err(wait_until_removed(storage).await);
         }
-        // Reads work without a majority, and the others may come back.
-        tracing::warn!(%error, "starting without a majority of servers");
+        tracing::warn!(%error, "still waiting for a majority of the servers");
     }
     Ok(())
 }

@@ -1,24 +1,28 @@
-//! Addresses that move from server to server with the leadership: the virtual address of the API servers, and the
-//! addresses from the pool for Services of type LoadBalancer and for Gateways.
+//! Addresses that stay on a live server: the virtual address of the servers, and the addresses from the pool for
+//! Services of type LoadBalancer and for Gateways.
 //!
-//! The leader tells its neighbours on the link that the addresses are at its network interface now. Nothing has to be
-//! undone after a crash:
-//! - The addresses of the servers and of Gateways are on the interface for a few seconds only, unless the leader renews
+//! The servers choose a holder by heartbeats on the link, without the store. The holder tells its neighbours that the
+//! addresses are at its network interface now. Nothing has to be undone after a crash:
+//! - The addresses of the servers and of Gateways are on the interface for a few seconds only, unless the holder renews
 //!   them.
-//! - Addresses of Services are on no interface. The leader answers the questions about them, and the rules of the node's
+//! - Addresses of Services are on no interface. The holder answers the questions about them, and the rules of the node's
 //!   proxy take the packets. So they pass on while the process restarts.
 //!
-//! It must not know the store, nor who gets an address of the pool. Start reading at [`run`], then `schedule` (pure:
-//! when to tell the neighbours, and how to react to them) and `neighbours` (the packets).
+//! It must not know the store, nor who gets an address of the pool. Start reading at `election` (pure: who the holder
+//! is), then `speaker` (the loop), `schedule` (pure: when to tell the neighbours) and `neighbours` (the packets).
 
 mod arp;
+mod election;
+mod handover;
 mod heard;
+mod heartbeat;
 mod holders;
 mod ndp;
 mod neighbours;
 mod office;
 mod place;
 mod schedule;
+mod speaker;
 
 use std::io;
 use std::net::IpAddr;
@@ -28,17 +32,28 @@ use client::Informers;
 use component_base::Shutdown;
 use netlink::Netlink;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::election::Election;
+pub use crate::heartbeat::Fitness;
+use crate::heartbeat::Heartbeat;
 use crate::holders::Holders;
+use crate::neighbours::Neighbours;
 use crate::office::Office;
 pub use crate::place::find_link;
+use crate::speaker::Speaker;
 
 /// A range of addresses of one family.
 pub type AddressRange = RangeInclusive<IpAddr>;
 
 #[derive(Clone)]
 pub struct Config {
-    /// Whether this server leads.
+    pub fitness: watch::Receiver<Fitness>,
+    /// Is told whether this server has the addresses while another one could take them.
+    pub can_hand_over: watch::Sender<bool>,
+    /// Whether the cluster has other servers, for which this one listens at its start.
+    pub has_others: bool,
+    /// Whether this server leads the store. Then no server of an older version does, which would take the addresses.
     pub leads: watch::Receiver<bool>,
     /// The virtual address of the API servers.
     pub server: Option<IpAddr>,
@@ -64,7 +79,7 @@ pub enum Error {
     #[error("no interface of this machine is in the network of {0}; choose one with --vip-interface")]
     NoLink(IpAddr),
     #[error(
-        "{address} is already on interface {interface} of this machine: remove it there, the leader adds it by itself"
+        "{address} is already on interface {interface} of this machine: remove it there, a server adds it by itself"
     )]
     Configured { address: IpAddr, interface: String },
     #[error(
@@ -75,36 +90,23 @@ pub enum Error {
     Packets { interface: String, source: io::Error },
 }
 
-/// Waits until this server leads, or until it does not.
-async fn becomes(leads: &mut watch::Receiver<bool>, value: bool) {
-    // The store closes before a shutdown ends. Then nobody leads any more.
-    if leads.wait_for(|leads| *leads == value).await.is_err() && value {
-        std::future::pending::<()>().await;
-    }
-}
-
-/// Holds the addresses whenever this server leads, until `shutdown`.
+/// Holds the addresses whenever it is this server's turn, until `shutdown`.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let Some(first) = config.first() else { return Ok(()) };
     let netlink = Netlink::open()?;
     let link = find_link(&netlink, first, config.interface.as_deref()).await?;
-    // Whoever leads from the start takes over from nobody, so another machine that uses the address is a stranger.
-    let mut leads = config.leads.clone();
-    let mut is_successor = !*leads.borrow_and_update();
-    if let Some(address) = config.server.filter(|_| is_successor) {
-        // It may be left from a process that was killed.
-        netlink.delete_address(link.index, address).await?;
-    }
-    // Read before the server leads, so that a successor knows them at once.
-    let holders = (!config.pool.is_empty()).then(|| Holders::new(&config.informers, &config.pool));
-    loop {
-        if shutdown.race(becomes(&mut leads, true)).await.is_none() {
-            return Ok(());
-        }
-        let mut office = Office::begin(&netlink, &link, &config, holders.as_ref(), is_successor)?;
-        let outcome = office.hold(&mut leads, &shutdown).await;
-        office.end().await;
-        outcome?;
-        is_successor = true;
-    }
+    let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
+    let failed = |source| Error::Packets { interface: link.name.clone(), source };
+    let neighbours = Neighbours::open(&link, mac).map_err(failed)?;
+    let own = Heartbeat { addresses: place::own_addresses(&netlink, &link).await?, ..Heartbeat::new(mac, first) };
+    let speaker = Speaker {
+        link: &link,
+        neighbours: &neighbours,
+        // Every server reads them, so that a successor knows them at once.
+        holders: (!config.pool.is_empty()).then(|| Holders::new(&config.informers, &config.pool)),
+        election: Election::new(own, config.has_others, Instant::now()),
+        office: Office::new(&netlink, &link, &neighbours),
+        config,
+    };
+    speaker.run(&shutdown).await.map_err(failed)
 }

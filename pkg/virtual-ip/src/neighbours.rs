@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket as StdSocket};
+use std::num::NonZeroU32;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
 use netlink::{Link, Mac};
@@ -9,16 +10,23 @@ use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, ipproto
 use tokio::net::UdpSocket;
 
 use crate::heard::Heard;
+use crate::heartbeat::{ETHERTYPE, Heartbeat};
 use crate::{arp, ndp};
 
 /// Longer than any message that is read.
 const BUFFER: usize = 256;
+
+pub enum Message {
+    Neighbour(Heard),
+    Heartbeat(Heartbeat),
+}
 
 /// The sockets of one link. What arrives before they are open is not read later.
 pub struct Neighbours {
     link: u32,
     own: Mac,
     arp: UdpSocket,
+    heartbeats: UdpSocket,
     /// `None` if the machine has no IPv6.
     ndp: Option<UdpSocket>,
 }
@@ -29,7 +37,13 @@ impl Neighbours {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::AFNOSUPPORT.raw_os_error()) => None,
             opened => Some(opened?),
         };
-        Ok(Self { link: link.index, own, arp: open_arp(&link.name)?, ndp })
+        let protocol = NonZeroU32::new(ETHERTYPE.to_be().into()).ok_or(io::ErrorKind::InvalidInput)?;
+        let heartbeats = open_frames(&link.name, Protocol::from_raw(protocol))?;
+        Ok(Self { link: link.index, own, arp: open_frames(&link.name, eth::ARP)?, heartbeats, ndp })
+    }
+
+    pub async fn beat(&self, heartbeat: &Heartbeat) -> io::Result<()> {
+        self.heartbeats.send(&heartbeat.frame()).await.map(drop)
     }
 
     /// Tells everybody that `address` is here.
@@ -77,20 +91,30 @@ impl Neighbours {
     }
 
     /// The next message of another machine.
-    pub async fn next(&self) -> io::Result<Heard> {
+    pub async fn next(&self) -> io::Result<Message> {
         loop {
-            let (mut frame, mut message) = ([0; BUFFER], [0; BUFFER]);
-            let heard = tokio::select! {
-                length = self.arp.recv(&mut frame) => arp::read(&frame[..length?]),
-                received = receive(self.ndp.as_ref(), &mut message) => {
-                    let (length, from) = received?;
-                    ndp::read(&message[..length], from)
-                }
-            };
-            if let Some(heard) = heard.filter(|heard| heard.by != self.own) {
-                return Ok(heard);
+            match self.read().await {
+                Ok(Some(message)) => return Ok(message),
+                // The sockets work again when the interface is up.
+                Err(error) if error.kind() != io::ErrorKind::NetworkDown => return Err(error),
+                _ => {}
             }
         }
+    }
+
+    async fn read(&self) -> io::Result<Option<Message>> {
+        let [mut beat, mut frame, mut message] = [[0; BUFFER]; 3];
+        let heard = tokio::select! {
+            length = self.heartbeats.recv(&mut beat) => {
+                return Ok(Heartbeat::read(&beat[..length?]).map(Message::Heartbeat));
+            }
+            length = self.arp.recv(&mut frame) => arp::read(&frame[..length?]),
+            received = receive(self.ndp.as_ref(), &mut message) => {
+                let (length, from) = received?;
+                ndp::read(&message[..length], from)
+            }
+        };
+        Ok(heard.filter(|heard| heard.by != self.own).map(Message::Neighbour))
     }
 
     async fn send(&self, message: &ndp::Message, to: Ipv6Addr) -> io::Result<()> {
@@ -108,8 +132,8 @@ async fn receive(socket: Option<&UdpSocket>, buffer: &mut [u8]) -> io::Result<(u
     }
 }
 
-fn open_arp(interface: &str) -> io::Result<UdpSocket> {
-    let socket = open(AddressFamily::PACKET, eth::ARP)?;
+fn open_frames(interface: &str, protocol: Protocol) -> io::Result<UdpSocket> {
+    let socket = open(AddressFamily::PACKET, protocol)?;
     let interfaces = nix::ifaddrs::getifaddrs()?.filter(|one| one.interface_name == interface);
     let place = interfaces.filter_map(|one| one.address).find_map(|address| address.as_link_addr().copied());
     nix::sys::socket::bind(socket.as_raw_fd(), &place.ok_or(io::ErrorKind::NotFound)?)?;

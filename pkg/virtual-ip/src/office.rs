@@ -1,195 +1,149 @@
-//! The time during which this server leads and has the addresses.
+//! The addresses that this server has while it is the holder.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use component_base::Shutdown;
-use netlink::{Link, Mac, Netlink};
-use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
+use netlink::{Link, Netlink};
+use tokio::time::Instant;
 
+use crate::election::Election;
 use crate::heard::Heard;
-use crate::holders::Holders;
 use crate::neighbours::Neighbours;
 use crate::schedule::{Answers, LIFETIME, Reaction, Schedule};
-use crate::{Config, Error, becomes};
 
-const RENEWAL: Duration = Duration::from_secs(1);
-/// How often a leader without a predecessor asks for the address before it takes it, and for how long it listens.
-/// RFC 5227 has longer times, for links that take seconds to start; here clients are waiting.
+/// How many questions, one with each heartbeat, stay without an answer before an address counts as free. RFC 5227 has
+/// longer times, for links that take seconds to start; here clients are waiting.
 const QUESTIONS: u32 = 3;
-const ANSWER_LIMIT: Duration = Duration::from_millis(200);
-/// When to ask again if another machine has the address. By then, a server that was killed has lost it.
-const RETRY: Duration = Duration::from_secs(4);
+/// The same for an address that another machine had a moment ago.
+const QUESTIONS_AFTER_USE: u32 = 5;
+
+/// An address that another machine may have.
+#[derive(Clone, Copy)]
+struct Doubt {
+    questions_left: u32,
+    user: Option<User>,
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum User {
+    /// Probably a server of an older version, which has the addresses as long as it leads.
+    Leader,
+    Stranger,
+}
 
 pub struct Office<'a> {
     netlink: &'a Netlink,
     link: &'a Link,
-    neighbours: Neighbours,
-    schedule: Schedule,
-    server: Option<IpAddr>,
-    holders: Option<&'a Holders>,
-    /// The addresses of the pool that this machine has.
-    held: BTreeMap<IpAddr, Answers>,
-    /// When to ask whether the servers' address is free; `None` once this machine has it.
-    ask_at: Option<Instant>,
-    /// Whether the user knows of a rival.
-    is_reported: bool,
+    neighbours: &'a Neighbours,
+    pub schedule: Schedule,
+    /// This machine has those of them that are not in doubt.
+    wanted: BTreeMap<IpAddr, Answers>,
+    doubts: BTreeMap<IpAddr, Doubt>,
 }
 
 impl<'a> Office<'a> {
-    /// A successor takes over the addresses without a question, as its predecessor may still answer.
-    pub fn begin(
-        netlink: &'a Netlink,
-        link: &'a Link,
-        config: &'a Config,
-        holders: Option<&'a Holders>,
-        is_successor: bool,
-    ) -> Result<Self, Error> {
-        let own = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
-        let neighbours = Neighbours::open(link, own).map_err(failed(link))?;
-        Ok(Self {
+    pub fn new(netlink: &'a Netlink, link: &'a Link, neighbours: &'a Neighbours) -> Self {
+        Self {
             netlink,
             link,
             neighbours,
             schedule: Schedule::default(),
-            server: config.server,
-            holders,
-            held: BTreeMap::new(),
-            ask_at: (!is_successor).then(Instant::now),
-            is_reported: false,
-        })
+            wanted: BTreeMap::new(),
+            doubts: BTreeMap::new(),
+        }
     }
 
-    /// Returns when this server no longer leads, or at the shutdown.
-    pub async fn hold(&mut self, leads: &mut watch::Receiver<bool>, shutdown: &Shutdown) -> Result<(), Error> {
-        self.renew().await?;
-        self.follow().await;
-        let mut renewal = interval_at(Instant::now() + RENEWAL, RENEWAL);
-        renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            let next = self.schedule.next();
-            tokio::select! {
-                biased;
-                () = shutdown.triggered() => return Ok(()),
-                () = becomes(leads, false) => return Ok(()),
-                _ = renewal.tick() => self.renew().await?,
-                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
-                    for address in self.schedule.due(Instant::now()) {
-                        self.announce(address).await;
-                    }
-                }
-                () = changed(self.holders) => self.follow().await,
-                heard = self.neighbours.next() => self.react(&heard.map_err(failed(self.link))?).await,
+    /// Takes and leaves addresses until they are the `wanted` ones. It first asks for a new one unless that `is_free`.
+    pub async fn set(&mut self, wanted: BTreeMap<IpAddr, Answers>, is_free: impl Fn(IpAddr) -> bool) {
+        for (address, answers) in self.wanted.clone() {
+            if wanted.get(&address) != Some(&answers) {
+                self.leave(address).await;
+                self.wanted.remove(&address);
+                self.doubts.remove(&address);
             }
-        }
-    }
-
-    /// Removes the addresses from the interface.
-    pub async fn end(self) {
-        for (address, answers) in &self.held {
-            self.take_back(*address, *answers).await;
-        }
-        let Some(address) = self.server.filter(|_| self.ask_at.is_none()) else { return };
-        match self.netlink.delete_address(self.link.index, address).await {
-            Ok(()) => tracing::info!(%address, "gave up the virtual address"),
-            Err(error) => tracing::warn!(%error, "the virtual address stays for another {} s", LIFETIME.as_secs()),
-        }
-    }
-
-    /// Has the addresses on the interface for another [`LIFETIME`].
-    async fn renew(&mut self) -> Result<(), Error> {
-        for (address, answers) in &self.held {
-            self.lend(*address, *answers).await;
-        }
-        self.renew_server().await
-    }
-
-    /// Takes the servers' address, or renews it.
-    async fn renew_server(&mut self) -> Result<(), Error> {
-        let Some(address) = self.server else { return Ok(()) };
-        if let Some(at) = self.ask_at {
-            if Instant::now() < at {
-                return Ok(());
-            }
-            if let Some(mac) = self.user_of(address).await.map_err(failed(self.link))? {
-                if !std::mem::replace(&mut self.is_reported, true) {
-                    tracing::error!(%address, %mac, "another machine has the virtual address; waiting until it is free");
-                }
-                self.ask_at = Some(Instant::now() + RETRY);
-                return Ok(());
-            }
-            self.ask_at = None;
-        }
-        self.netlink.lend_address(self.link.index, address, LIFETIME).await?;
-        if self.schedule.add(address, Answers::Kernel, Instant::now()) {
-            tracing::info!(%address, interface = self.link.name, "this server has the virtual address");
-        }
-        Ok(())
-    }
-
-    /// The machine that says it has `address`.
-    async fn user_of(&self, address: IpAddr) -> io::Result<Option<Mac>> {
-        for _ in 0..QUESTIONS {
-            self.neighbours.ask(address).await?;
-            let answer = async {
-                loop {
-                    let heard = self.neighbours.next().await?;
-                    if heard.sender == Some(address) {
-                        return io::Result::Ok(heard.by);
-                    }
-                }
-            };
-            if let Ok(answer) = timeout(ANSWER_LIMIT, answer).await {
-                return answer.map(Some);
-            }
-        }
-        Ok(None)
-    }
-
-    /// Takes and leaves addresses of the pool until they are those that somebody has.
-    async fn follow(&mut self) {
-        let Some(holders) = self.holders else { return };
-        let wanted = holders.addresses();
-        let old = std::mem::replace(&mut self.held, wanted.clone());
-        for (address, answers) in old.into_iter().filter(|(address, answers)| wanted.get(address) != Some(answers)) {
-            self.schedule.remove(address);
-            self.take_back(address, answers).await;
         }
         for (address, answers) in wanted {
-            if !self.schedule.add(address, answers, Instant::now()) {
-                continue;
-            }
-            tracing::info!(%address, interface = self.link.name, "announcing a load balancer address");
-            self.lend(address, answers).await;
-            if answers == Answers::Us
-                && let Err(error) = self.neighbours.listen_for(address)
-            {
-                tracing::warn!(%address, %error, "cannot hear questions about a load balancer address");
+            match self.wanted.insert(address, answers) {
+                Some(_) => {}
+                None if is_free(address) => self.take(address).await,
+                None => drop(self.doubts.insert(address, Doubt { questions_left: QUESTIONS, user: None })),
             }
         }
     }
 
-    /// Puts an address on the interface for a while, if the kernel has to know it.
-    async fn lend(&self, address: IpAddr, answers: Answers) {
-        if answers == Answers::Kernel
-            && let Err(error) = self.netlink.lend_address(self.link.index, address, LIFETIME).await
-        {
-            tracing::warn!(%address, %error, "a Gateway cannot be reached");
+    /// Whether another machine has one of the addresses.
+    pub fn defers(&self) -> bool {
+        self.doubts.values().any(|doubt| doubt.user.is_some())
+    }
+
+    /// Asks for the addresses in doubt, and takes those that nobody has answered for.
+    pub async fn ask(&mut self) {
+        self.take_if(|doubt| doubt.questions_left == 0).await;
+        for (address, doubt) in &mut self.doubts {
+            doubt.questions_left -= 1;
+            if let Err(error) = self.neighbours.ask(*address).await {
+                tracing::debug!(%address, %error, "cannot ask who has the address");
+            }
         }
     }
 
-    async fn take_back(&self, address: IpAddr, answers: Answers) {
-        if answers == Answers::Kernel
+    /// Takes the addresses that an older server had while it led.
+    pub async fn succeed_leader(&mut self) {
+        self.take_if(|doubt| doubt.user == Some(User::Leader)).await;
+    }
+
+    async fn take_if(&mut self, is_settled: fn(&Doubt) -> bool) {
+        let settled: Vec<_> = self.doubts.extract_if(.., |_, doubt| is_settled(doubt)).collect();
+        for (address, _) in settled {
+            self.take(address).await;
+        }
+    }
+
+    async fn take(&mut self, address: IpAddr) {
+        let Some(&answers) = self.wanted.get(&address) else { return };
+        tracing::info!(%address, interface = self.link.name, "this server has a virtual address");
+        if answers == Answers::Kernel {
+            self.lend(address, LIFETIME).await;
+        } else if let Err(error) = self.neighbours.listen_for(address) {
+            tracing::warn!(%address, %error, "cannot hear questions about a load balancer address");
+        }
+        self.schedule.add(address, answers, Instant::now());
+    }
+
+    async fn leave(&mut self, address: IpAddr) {
+        self.schedule.remove(address);
+        if self.wanted.get(&address) == Some(&Answers::Kernel)
             && let Err(error) = self.netlink.delete_address(self.link.index, address).await
         {
-            tracing::warn!(%address, %error, "a Gateway's address stays for another {} s", LIFETIME.as_secs());
+            tracing::warn!(%address, %error, "a virtual address stays for another {} s", LIFETIME.as_secs());
         }
     }
 
-    async fn react(&mut self, heard: &Heard) {
+    /// Keeps the addresses that the kernel has to know on the interface for another `lifetime`.
+    pub async fn renew(&self, lifetime: Duration) {
+        for (address, answers) in &self.wanted {
+            if *answers == Answers::Kernel && !self.doubts.contains_key(address) {
+                self.lend(*address, lifetime).await;
+            }
+        }
+    }
+
+    async fn lend(&self, address: IpAddr, lifetime: Duration) {
+        if let Err(error) = self.netlink.lend_address(self.link.index, address, lifetime).await
+            && client::should_log(("lend", address))
+        {
+            tracing::warn!(%address, %error, "cannot put a virtual address on the interface");
+        }
+    }
+
+    pub async fn react(&mut self, heard: &Heard, election: &Election) {
+        let is_peer = election.peer(heard.by).is_some();
+        let claimed = heard.sender.filter(|address| !is_peer && self.wanted.contains_key(address));
+        if let Some(address) = claimed.filter(|address| !election.has_leader() || self.doubts.contains_key(address)) {
+            let user = if election.has_leader() { User::Stranger } else { User::Leader };
+            return self.defer(address, user, heard).await;
+        }
         match self.schedule.react(heard, Instant::now()) {
             None => {}
             Some(Reaction::Answer(address)) => {
@@ -199,7 +153,7 @@ impl<'a> Office<'a> {
             }
             Some(Reaction::Announce(address)) => self.announce(address).await,
             Some(Reaction::Defend(address)) => {
-                if !std::mem::replace(&mut self.is_reported, true) {
+                if !is_peer && client::should_log(("rival", address)) {
                     tracing::error!(%address, mac = %heard.by, "another machine uses this address, too; clients may reach it instead");
                 }
                 self.announce(address).await;
@@ -207,21 +161,36 @@ impl<'a> Office<'a> {
         }
     }
 
+    /// Leaves an address to another machine for as long as that answers.
+    async fn defer(&mut self, address: IpAddr, user: User, heard: &Heard) {
+        let known = self.doubts.get(&address).and_then(|doubt| doubt.user);
+        self.doubts.insert(address, Doubt { questions_left: QUESTIONS_AFTER_USE, user: known.or(Some(user)) });
+        if known.is_some() {
+            return;
+        }
+        self.leave(address).await;
+        let mac = heard.by;
+        match user {
+            User::Leader => {
+                tracing::info!(%address, %mac, "leaving a virtual address to a machine that may be the leader")
+            }
+            User::Stranger => {
+                tracing::error!(%address, %mac, "another machine has the virtual address; waiting until it is free")
+            }
+        }
+    }
+
+    pub async fn announce_due(&mut self) {
+        for address in self.schedule.due(Instant::now()) {
+            self.announce(address).await;
+        }
+    }
+
     async fn announce(&self, address: IpAddr) {
-        if let Err(error) = self.neighbours.announce(address).await {
+        if let Err(error) = self.neighbours.announce(address).await
+            && client::should_log(("announce", address))
+        {
             tracing::warn!(%address, %error, "cannot tell the neighbours where the address is");
         }
     }
-}
-
-async fn changed(holders: Option<&Holders>) {
-    match holders {
-        Some(holders) => holders.changed().await,
-        None => std::future::pending().await,
-    }
-}
-
-fn failed(link: &Link) -> impl Fn(io::Error) -> Error {
-    let interface = link.name.clone();
-    move |source| Error::Packets { interface: interface.clone(), source }
 }

@@ -28,6 +28,13 @@ pub async fn find_link(netlink: &Netlink, address: IpAddr, interface: Option<&st
     }
 }
 
+/// An IPv4 and an IPv6 address at which neighbours on the link reach this machine. Virtual ones have no network.
+pub async fn own_addresses(netlink: &Netlink, link: &Link) -> Result<[Option<IpAddr>; 2], Error> {
+    let all = netlink.all_addresses().await?;
+    let own = all.iter().filter(|one| one.link == link.index && one.net.prefix_len() < one.net.max_prefix_len());
+    Ok([IpAddr::is_ipv4, IpAddr::is_ipv6].map(|is_wanted| own.clone().map(|one| one.net.addr()).find(is_wanted)))
+}
+
 /// The link with the smallest network that contains the address. A single address is no network.
 fn choose(all: &[Address], address: IpAddr) -> Option<u32> {
     let networks = all.iter().filter(|one| one.net.prefix_len() < one.net.max_prefix_len());

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use crate::heard::Heard;
 
-/// After this time the kernel removes the servers' address from the interface of a leader that was killed.
+/// After this time the kernel removes the servers' address from the interface of a holder that was killed.
 pub const LIFETIME: Duration = Duration::from_secs(3);
-/// Pauses after the announcements of a new address. One alone may be lost, and the kernel of a leader whose process was
+/// Pauses after the announcements of a new address. One alone may be lost, and the kernel of a holder whose process was
 /// killed still answers questions until [`LIFETIME`] is over; so the last one comes after that.
 const PAUSES: [Duration; 5] = [
     Duration::from_millis(100),
@@ -62,6 +62,14 @@ impl Schedule {
         is_new
     }
 
+    /// Starts the announcements of some addresses again, after the first pause.
+    pub fn repeat(&mut self, is_chosen: impl Fn(Answers) -> bool, now: Instant) {
+        let soon = now + PAUSES[0];
+        for held in self.0.values_mut().filter(|held| is_chosen(held.answers)) {
+            (held.told, held.next) = (1, Some(held.next.map_or(soon, |next| next.min(soon))));
+        }
+    }
+
     pub fn remove(&mut self, address: IpAddr) {
         self.0.remove(&address);
     }
@@ -87,7 +95,7 @@ impl Schedule {
             if held.defended.is_some_and(|last| now < last + DEFENCE_INTERVAL) {
                 return None;
             }
-            // A single claim may come from an earlier leader, or from the next one if this one does not know yet that it
+            // A single claim may come from an earlier holder, or from the next one if this one does not know yet that it
             // is none.
             let is_repeated = held.defended.replace(now).is_some();
             let is_rival = is_repeated && held.next.is_none();
@@ -96,7 +104,7 @@ impl Schedule {
         let address = heard.question?;
         match self.0.get(&address)? {
             Held { answers: Answers::Us, .. } => Some(Reaction::Answer(address)),
-            // An earlier leader's kernel may answer as well. An announcement counts more than its answer.
+            // An earlier holder's kernel may answer as well. An announcement counts more than its answer.
             Held { next: Some(_), .. } => Some(Reaction::Announce(address)),
             Held { next: None, .. } => None,
         }
@@ -120,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_address_is_announced_until_an_earlier_leader_has_lost_it() {
+    fn a_new_address_is_announced_until_an_earlier_holder_has_lost_it() {
         let start = Instant::now();
         let mut schedule = schedule(start);
         let mut times = Vec::new();

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed expectation is what a test is for")]
 
 use std::convert::Infallible;
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
-use virtual_ip::{AddressRange, Config};
+use virtual_ip::{AddressRange, Config, Fitness};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The virtual addresses of the servers, and those of a Service and of a Gateway.
@@ -46,9 +46,10 @@ fn switch() -> Space {
     switch
 }
 
-/// A server on a machine. To TCP clients it says its name.
+/// A server on a machine. To TCP clients it says its name, one letter, and then repeats what they say.
 struct Server {
     leads: watch::Sender<bool>,
+    fitness: watch::Sender<Fitness>,
     shutdown: Shutdown,
     killer: oneshot::Sender<()>,
     thread: JoinHandle<()>,
@@ -57,6 +58,7 @@ struct Server {
 impl Server {
     fn start(space: &Arc<Space>, name: &'static str, address: Option<&str>, leads: bool) -> Self {
         let (leads, receiver) = watch::channel(leads);
+        let (fitness, told) = watch::channel(Fitness::default());
         let (shutdown, (killer, killed)) = (Shutdown::new(), oneshot::channel::<()>());
         let (space, stop, server) = (space.clone(), shutdown.clone(), address.map(|text| text.parse().unwrap()));
         let thread = std::thread::spawn(move || {
@@ -65,9 +67,14 @@ impl Server {
                 let talk = async {
                     while let Ok((mut stream, _)) = listener.accept().await {
                         let _ = stream.write_all(name.as_bytes()).await;
+                        let (mut reader, mut writer) = stream.into_split();
+                        tokio::spawn(async move { tokio::io::copy(&mut reader, &mut writer).await });
                     }
                 };
                 let config = Config {
+                    fitness: told,
+                    can_hand_over: watch::Sender::default(),
+                    has_others: true,
                     leads: receiver,
                     server,
                     pool: if server.is_none() { pool() } else { Vec::new() },
@@ -81,7 +88,7 @@ impl Server {
                 }
             });
         });
-        Self { leads, shutdown, killer, thread }
+        Self { leads, fitness, shutdown, killer, thread }
     }
 
     /// Ends the process without a chance to clean up.
@@ -124,15 +131,23 @@ fn api() -> Client {
     client::in_process(service, "default")
 }
 
-/// The name of the server that answers `client` at the address.
-fn answering(client: &Space, address: &str) -> Option<String> {
+/// A connection of `client` to the address, with the name of the server that answers.
+fn connect(client: &Space, address: &str) -> Option<(TcpStream, String)> {
     let to = SocketAddr::new(address.parse().unwrap(), 8080);
     client.block_on(async || {
         let mut stream = TcpStream::connect_timeout(&to, Duration::from_millis(300)).ok()?;
-        stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
-        let mut name = String::new();
-        stream.read_to_string(&mut name).ok().map(|_| name)
+        stream.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
+        let mut name = [0];
+        stream.read_exact(&mut name).ok().map(|()| (stream, char::from(name[0]).to_string()))
     })
+}
+
+fn answering(client: &Space, address: &str) -> Option<String> {
+    connect(client, address).map(|(_, name)| name)
+}
+
+fn shows(space: &Space, address: &str) -> bool {
+    space.ip("addr show dev eth0").contains(&format!(" {address}/"))
 }
 
 fn mac(space: &Space) -> String {
@@ -159,34 +174,40 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
-fn the_next_leader_has_the_address_while_the_killed_one_still_shows_it() {
+fn the_address_of_a_killed_server_moves_without_a_leader() {
     if !privileged() {
         return;
     }
     let switch = switch();
     let [a, b, client] = [1, 2, 3].map(|number| machine(&switch, number));
     for address in SERVERS {
-        let shows = |space: &Space| space.ip("addr show dev eth0").contains(&format!(" {address}/"));
-        let first = Server::start(&a, "a", Some(address), true);
+        let first = Server::start(&a, "a", Some(address), false);
+        until("the first one answers", || answering(&client, address).as_deref() == Some("a"));
         let second = Server::start(&b, "b", Some(address), false);
-        until("the leader answers", || answering(&client, address).as_deref() == Some("a"));
-        assert!(!shows(&b));
-
         first.kill();
-        assert!(shows(&a), "nobody has removed it");
-        second.leads.send_replace(true);
         until("its successor answers", || answering(&client, address).as_deref() == Some("b"));
-        until("the kernel removes it", || !shows(&a));
-        until("it still answers", || answering(&client, address).as_deref() == Some("b"));
-
-        // A leader that is none any more gives it up by itself, and takes it again.
-        second.leads.send_replace(false);
-        until("it is gone", || !shows(&b));
-        second.leads.send_replace(true);
-        until("it is back", || shows(&b));
+        until("the kernel removes it", || !shows(&a, address));
         second.stop();
-        assert!(!shows(&b), "a server that stops leaves nothing behind");
     }
+}
+
+#[test]
+fn an_older_server_has_the_address_while_it_leads() {
+    if !privileged() {
+        return;
+    }
+    let switch = switch();
+    let [a, b, client] = [1, 2, 3].map(|number| machine(&switch, number));
+    let address = SERVERS[0];
+    let server = Server::start(&a, "a", Some(address), false);
+    until("the server answers", || answering(&client, address).is_some());
+    // Such a server sends no heartbeats. Its kernel makes the announcement here.
+    b.ip(&format!("addr add {address} dev eth0"));
+    b.block_on(async || UdpSocket::bind((address, 0)).unwrap().send_to(b"?", "192.0.2.3:9").unwrap());
+    until("the newer one yields", || !shows(&a, address));
+    server.leads.send_replace(true);
+    until("it takes the address back", || shows(&a, address));
+    server.stop();
 }
 
 #[test]
@@ -200,7 +221,7 @@ fn an_address_of_another_machine_is_not_taken() {
         stranger.ip(&format!("addr add {address} dev eth0 nodad"));
         let server = Server::start(&a, "a", Some(address), true);
         // Longer than the questions take.
-        let asked = Instant::now() + Duration::from_millis(1500);
+        let asked = Instant::now() + Duration::from_millis(2500);
         while Instant::now() < asked {
             assert!(!a.ip("addr show dev eth0").contains(&format!(" {address}/")), "{address}");
         }
@@ -236,29 +257,32 @@ fn interfaces_that_cannot_work_are_refused() {
 }
 
 #[test]
-fn addresses_of_services_are_where_the_leader_is() {
+fn a_server_that_stops_hands_over_and_finishes_its_connections() {
     if !privileged() {
         return;
     }
     let switch = switch();
     let [a, b, client] = [1, 2, 3].map(|number| machine(&switch, number));
-    let (first, second) = (Server::start(&a, "a", None, true), Server::start(&b, "b", None, false));
+    let first = Server::start(&a, "a", None, true);
     for address in SERVICE {
-        until("the leader answers questions", || is_believed(&client, address, &a));
+        until("the holder answers questions", || is_believed(&client, address, &a));
     }
-    for address in GATEWAY {
-        until("the leader has the address", || answering(&client, address).as_deref() == Some("a"));
-    }
-    first.leads.send_replace(false);
-    second.leads.send_replace(true);
+    let open = GATEWAY.map(|address| {
+        until("the holder has the address", || answering(&client, address).as_deref() == Some("a"));
+        connect(&client, address).unwrap().0
+    });
+    let second = Server::start(&b, "b", None, false);
+    first.fitness.send_modify(|fitness| fitness.is_leaving = true);
     for address in SERVICE {
         until("its successor is heard", || is_believed(&client, address, &b));
-        assert!(!b.ip("addr show dev eth0").contains(&format!(" {address}/")));
+        assert!(!shows(&b, address));
     }
-    for address in GATEWAY {
+    for (address, mut stream) in GATEWAY.into_iter().zip(open) {
         until("its successor has the address", || answering(&client, address).as_deref() == Some("b"));
-        assert!(!a.ip("addr show dev eth0").contains(&format!(" {address}/")), "the first one has left it");
+        stream.write_all(b"?").unwrap();
+        stream.read_exact(&mut [0]).expect("the old connection works");
     }
     first.stop();
+    until("the first one has left them", || !GATEWAY.iter().any(|address| shows(&a, address)));
     second.stop();
 }

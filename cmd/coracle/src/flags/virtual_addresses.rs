@@ -27,8 +27,8 @@ const UNFIT: [(&str, &str); 8] = [
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Virtual addresses")]
 pub struct VirtualAddressOptions {
-    /// IP address of all servers together: a free one in their network, the same on every server. The server that leads
-    /// has it; if that fails, another one takes it over within a second
+    /// IP address of all servers together: a free one in their network, the same on every server. One server has it;
+    /// if that fails, another one takes it over within two seconds
     #[arg(long, value_name = "IP")]
     pub vip: Option<IpAddr>,
     /// Free addresses in the servers' network for Services of type LoadBalancer and for Gateways, as ranges

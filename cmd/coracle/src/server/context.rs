@@ -5,6 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use client::{Client, Informers};
+use component_base::Shutdown;
 use component_base::clock::SystemClock;
 use pki::renewal::{ServerCertificates, ServerNames};
 use pki::{Pki, Sans};
@@ -13,6 +15,8 @@ use storage::PEER_SERVER_NAME;
 use crate::agent::node::LocalNode;
 use crate::flags::ServerOptions;
 use crate::server::authentication::Authentication;
+
+const TOKEN_FILE: &str = "server/token";
 
 pub struct ServerContext {
     pub options: Arc<ServerOptions>,
@@ -47,8 +51,13 @@ impl ServerContext {
             ServerNames { api_server: api_server.clone(), peer: PEER_SERVER_NAME, node: node.name.clone(), kubelet };
         let certificates = ServerCertificates::load_or_issue(&pki, names)?;
         let given = options.member.token.read()?.filter(|_| options.member.server.is_none());
-        let token =
-            pki::join_token(&data_dir.join("server/token"), "server", &pki.server_ca().cert_pem(), given.as_deref())?;
+        // A given token replaces an existing file only after the cluster has confirmed it.
+        let file = data_dir.join(TOKEN_FILE);
+        let first = given.as_deref().filter(|_| !file.exists());
+        let mut token = pki::join_token(&file, "server", &pki.server_ca().cert_pem(), first)?;
+        if let Some(given) = &given {
+            token.secret = pki::JoinToken::parse(given)?.secret;
+        }
         Ok(Self {
             node_name: node.name.clone(),
             node_ip: *node.ips.primary(),
@@ -62,9 +71,23 @@ impl ServerContext {
         })
     }
 
+    /// Writes the token to its file if that has another one.
+    pub fn save_token(&self) -> anyhow::Result<()> {
+        let file = self.options.common.data_dir.join(TOKEN_FILE);
+        pki::join_token(&file, "server", &self.pki.server_ca().cert_pem(), Some(&self.token.secret))?;
+        Ok(())
+    }
+
     /// The address at which other machines reach this server.
     pub fn advertised(&self) -> IpAddr {
         self.options.api.advertise_address.unwrap_or(self.node_ip)
+    }
+
+    /// Informers for a component that has to work after a start without a majority. The store cannot help then: it does
+    /// not know which entries after its last checkpoint are committed.
+    pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
+        let folder = self.options.common.data_dir.join("server/last-known").join(component);
+        Informers::new(client, shutdown.clone()).saved_in(folder)
     }
 
     /// Signs tokens of ServiceAccounts.

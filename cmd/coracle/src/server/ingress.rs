@@ -1,31 +1,55 @@
 //! The gateway for Ingresses and the Gateway API, on this server's node.
 
-use client::{Client, Informers};
+use client::Client;
 use component_base::Shutdown;
 use component_base::task::supervise_to_end;
+use tokio::sync::watch;
 
+use crate::agent::node::LocalNode;
 use crate::server::clients;
 use crate::server::context::ServerContext;
 use crate::server::elected_loops::is_disabled;
 
-/// Starts the gateway. It needs the pod network, so a server without a node has none. With `--disable ingress`, `admin`
-/// removes the classes of an earlier start.
-pub fn start(context: &ServerContext, server: &apiserver::Server, admin: Client, shutdown: &Shutdown) {
+/// Starts the gateway, and returns whether it has its routes. It needs the pod network, so a server without a node has
+/// none.
+pub fn start(
+    context: &ServerContext,
+    server: &apiserver::Server,
+    node: &LocalNode,
+    shutdown: &Shutdown,
+) -> watch::Receiver<bool> {
     let (options, stop) = (&context.options, shutdown.clone());
-    if is_disabled(options, "ingress") {
-        shutdown.spawn(async move {
-            if let Some(Err(error)) = stop.race(gateway::remove_classes(&admin)).await {
-                tracing::warn!(%error, "cannot remove the classes named coracle; new Ingresses may still get one");
-            }
-        });
-        return;
-    }
+    let (has_routes, receiver) = watch::channel(false);
     if options.disable_agent {
+        return receiver;
+    }
+    if is_disabled(options, "ingress") {
+        shutdown.spawn(gateway::end_detour());
+        return receiver;
+    }
+    let config = gateway::Config {
+        informers: context.saved_informers("gateway", clients::gateway(server), shutdown),
+        address: options.api.bind_address,
+        node: node.name.clone(),
+        has_pool: !options.virtual_addresses.load_balancer_addresses.is_empty(),
+        virtual_address: options.virtual_addresses.vip,
+        peers: node.peers.clone(),
+        has_detour: true,
+        has_routes,
+    };
+    supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone()));
+    receiver
+}
+
+/// With `--disable ingress`, removes the classes of an earlier start.
+pub fn remove_unused_classes(context: &ServerContext, admin: Client, shutdown: &Shutdown) {
+    if !is_disabled(&context.options, "ingress") {
         return;
     }
-    let informers = Informers::new(clients::gateway(server), shutdown.clone());
-    let (address, node) = (options.api.bind_address, context.node_name.clone());
-    let has_pool = !options.virtual_addresses.load_balancer_addresses.is_empty();
-    let config = gateway::Config { informers, address, node, has_pool };
-    supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone()));
+    let stop = shutdown.clone();
+    shutdown.spawn(async move {
+        if let Some(Err(error)) = stop.race(gateway::remove_classes(&admin)).await {
+            tracing::warn!(%error, "cannot remove the classes named coracle; new Ingresses may still get one");
+        }
+    });
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
-use membership::{JoiningServer, wait_for_others};
+use membership::JoiningServer;
 use storage::{OpenError, PeerConfig, Storage};
 use tokio::net::TcpListener;
 
@@ -59,9 +59,8 @@ pub async fn open(
             joining.give_up();
         }
     })?;
-    match joining {
-        Some(joining) => joining.finish(&storage, &advertise).await?,
-        None => wait_for_others(&storage).await?,
+    if let Some(joining) = joining {
+        joining.finish(&storage, &advertise).await?;
     }
     Ok(storage)
 }

@@ -1,17 +1,24 @@
-//! The addresses that the leading server has: that of all servers, and those for Services of type LoadBalancer.
+//! The addresses that one server has at a time: that of all servers, and those for Services of type LoadBalancer.
+
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::task::supervise_to_end;
 use join_protocol::SharedSettings;
 use join_protocol::settings::differences;
 use netlink::Netlink;
 use storage::Storage;
+use tokio::sync::watch;
+use virtual_ip::Fitness;
 
 use crate::agent::node::LocalNode;
 use crate::flags::ServerOptions;
+use crate::server::clients;
 use crate::server::context::ServerContext;
+
+/// Enough for a successor that has just started, and listens first.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(3);
 
 /// Checks the flags, and that this machine has an interface for the addresses.
 pub async fn check(options: &ServerOptions, node: &LocalNode) -> anyhow::Result<()> {
@@ -27,27 +34,62 @@ pub async fn check(options: &ServerOptions, node: &LocalNode) -> anyhow::Result<
     found.map(drop).with_context(|| format!("{flag} {address}"))
 }
 
-/// Holds the addresses whenever this server leads.
-pub fn start(context: &ServerContext, storage: &Storage, admin: Client, shutdown: &Shutdown) {
-    let flags = &context.options.virtual_addresses;
-    if !flags.is_used() {
-        return;
-    }
-    let config = virtual_ip::Config {
-        leads: storage.leadership(),
-        server: flags.vip,
-        pool: flags.load_balancer_addresses.clone(),
-        interface: flags.vip_interface.clone(),
-        informers: Informers::new(admin, shutdown.clone()),
-    };
-    let stop = shutdown.clone();
-    supervise_to_end("virtual addresses", shutdown, move || virtual_ip::run(config.clone(), stop.clone()));
+/// This server's part in holding the addresses.
+#[derive(Default)]
+pub struct VirtualAddresses {
+    fitness: watch::Sender<Fitness>,
+    can_hand_over: watch::Sender<bool>,
 }
 
-/// Lets another server lead before this one stops, so that clients of the addresses do not notice it.
-pub async fn pass_on(context: &ServerContext, storage: &Storage) {
-    if context.options.virtual_addresses.is_used() {
-        storage.hand_over().await;
+impl VirtualAddresses {
+    /// `has_routes` is about the gateway.
+    pub fn start(
+        &self,
+        context: &ServerContext,
+        server: &apiserver::Server,
+        storage: &Storage,
+        has_routes: watch::Receiver<bool>,
+        shutdown: &Shutdown,
+    ) {
+        let flags = &context.options.virtual_addresses;
+        if !flags.is_used() {
+            return;
+        }
+        let config = virtual_ip::Config {
+            fitness: self.fitness.subscribe(),
+            can_hand_over: self.can_hand_over.clone(),
+            has_others: !storage.is_alone(),
+            leads: storage.leadership(),
+            server: flags.vip,
+            pool: flags.load_balancer_addresses.clone(),
+            interface: flags.vip_interface.clone(),
+            informers: context.saved_informers("addresses", clients::admin(server), shutdown),
+        };
+        let (following, stop) = (follow_fitness(self.fitness.clone(), server.clone(), has_routes), shutdown.clone());
+        shutdown.spawn(async move { stop.race(following).await });
+        let stop = shutdown.clone();
+        supervise_to_end("virtual addresses", shutdown, move || virtual_ip::run(config.clone(), stop.clone()));
+    }
+
+    /// Lets another server take the addresses before this one stops, so that their clients do not notice it.
+    pub async fn hand_over(&self) {
+        self.fitness.send_modify(|fitness| fitness.is_leaving = true);
+        let mut can_hand_over = self.can_hand_over.subscribe();
+        if tokio::time::timeout(HANDOVER_LIMIT, can_hand_over.wait_for(|can| !can)).await.is_err() {
+            tracing::warn!("no other server has taken the virtual addresses in time");
+        }
+    }
+}
+
+async fn follow_fitness(fitness: watch::Sender<Fitness>, server: apiserver::Server, mut routes: watch::Receiver<bool>) {
+    let mut has_api = false;
+    loop {
+        let has_routes = *routes.borrow_and_update();
+        fitness.send_modify(|fitness| *fitness = Fitness { has_routes, has_api, ..*fitness });
+        tokio::select! {
+            () = server.becomes_ready(!has_api) => has_api = !has_api,
+            Ok(()) = routes.changed() => {}
+        }
     }
 }
 
@@ -55,8 +97,6 @@ pub async fn pass_on(context: &ServerContext, storage: &Storage) {
 pub fn compare(options: &ServerOptions, others: Option<&SharedSettings>) {
     let Some(others) = others else { return };
     for difference in differences(others, &options.virtual_addresses.settings()) {
-        tracing::warn!(
-            "{difference}; set the same on all servers, or clients lose the addresses when another one leads"
-        );
+        tracing::warn!("{difference}; set the same on all servers, or clients lose the addresses when they move");
     }
 }

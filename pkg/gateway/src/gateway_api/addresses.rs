@@ -8,8 +8,10 @@ use super::references::Fault;
 use super::types::{Address, Gateway};
 
 pub struct Addresses {
-    /// Those of the servers' nodes.
+    /// Those of the servers' nodes, and their virtual address.
     pub nodes: BTreeSet<String>,
+    /// Those of them that clients should use.
+    pub live: BTreeSet<String>,
     pub has_pool: bool,
 }
 
@@ -57,7 +59,7 @@ impl Addresses {
         given.filter_map(place).collect()
     }
 
-    /// The addresses in the status of a Gateway: those that it asks for, or else all.
+    /// The addresses in the status of a Gateway: those that it asks for, or else the live ones.
     pub fn published(&self, gateway: &Gateway, has_fault: bool) -> Vec<Address> {
         if self.has_pool {
             return gateway.status.addresses.clone();
@@ -65,7 +67,10 @@ impl Addresses {
         if has_fault {
             return Vec::new();
         }
-        let is_chosen = |address: &&String| wanted(gateway).next().is_none() || is_in(address, wanted(gateway));
+        let is_chosen = |address: &&String| match wanted(gateway).next() {
+            None => self.live.contains(*address),
+            Some(_) => is_in(address, wanted(gateway)),
+        };
         let chosen = self.nodes.iter().filter(is_chosen);
         chosen.map(|address| Address { kind: Some("IPAddress".to_owned()), value: address.clone() }).collect()
     }
@@ -80,7 +85,7 @@ mod tests {
     #[test]
     fn a_pool_gives_gateways_addresses_of_their_own() {
         let nodes = ["192.0.2.1", "fd00::1"].map(str::to_owned).into();
-        let addresses = Addresses { nodes, has_pool: true };
+        let addresses = Addresses { nodes, live: BTreeSet::new(), has_pool: true };
         let list = |values: &[&str]| values.iter().map(|value| json!({ "value": value })).collect::<Vec<_>>();
         let own = |address: &str| Some(address.parse::<IpAddr>().unwrap());
         // The wanted addresses, those in the status, the reason of the fault, and the places.

@@ -23,11 +23,13 @@ pub mod writer;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use apimachinery::time::now_rfc3339;
 use client::{Handler, Informers, Scope, Store};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 pub use self::addresses::Addresses;
 pub use self::class::remove as remove_class;
@@ -39,8 +41,9 @@ use self::statuses::{Place, StatusPatch, find_changes};
 use self::types::Namespace;
 use crate::Config;
 use crate::changes::{Pending, on_change};
-use crate::status::{CONTROL_PLANE, find_addresses};
+use crate::status::{CONTROL_PLANE, find_addresses, find_live_addresses};
 use crate::types::Node;
+use crate::writes::insist;
 
 pub type Patches = Arc<[StatusPatch]>;
 
@@ -57,17 +60,29 @@ pub struct GatewayApi {
     /// The name of the own node.
     node: String,
     has_pool: bool,
+    virtual_address: Option<IpAddr>,
     kinds: kinds::Kinds,
     sources: Option<Sources>,
-    has_class: bool,
+    /// Has one task, running or finished, while GatewayClasses are defined.
+    class_creation: JoinSet<()>,
     patches: watch::Sender<Patches>,
 }
 
 impl GatewayApi {
     pub fn new(config: Config, pending: &Arc<Pending>, patches: watch::Sender<Patches>) -> Self {
-        let Config { informers, node, has_pool, .. } = config;
+        let Config { informers, node, has_pool, virtual_address, .. } = config;
         let (kinds, pending) = (kinds::Kinds::new(&informers, pending), pending.clone());
-        Self { informers, pending, node, has_pool, kinds, sources: None, has_class: false, patches }
+        Self {
+            informers,
+            pending,
+            node,
+            has_pool,
+            virtual_address,
+            kinds,
+            sources: None,
+            class_creation: JoinSet::new(),
+            patches,
+        }
     }
 
     /// Waits until all objects are known.
@@ -93,11 +108,10 @@ impl GatewayApi {
     pub async fn refresh(&mut self) -> Option<Snapshot> {
         let snapshot = self.kinds.refresh();
         if !self.kinds.has_classes() {
-            self.has_class = false;
-        } else if !std::mem::replace(&mut self.has_class, true)
-            && let Err(error) = class::create(self.informers.client()).await
-        {
-            tracing::warn!(%error, "cannot create the GatewayClass {}", class::CLASS);
+            self.class_creation = JoinSet::new();
+        } else if self.class_creation.is_empty() {
+            let client = self.informers.client().clone();
+            self.class_creation.spawn(async move { insist("the GatewayClass", || class::create(&client)).await });
         }
         if !snapshot.as_ref().is_some_and(Snapshot::has_own_gateways) {
             self.sources = None;
@@ -111,8 +125,8 @@ impl GatewayApi {
                     changes.routes |= labels[0] != labels[1];
                 }),
                 on_change(&nodes, &self.pending, |changes, change| {
-                    let addresses = [&change.old, &change.new].map(|side| side.as_ref().map(|n| &n.status.addresses));
-                    changes.routes |= addresses[0] != addresses[1];
+                    let statuses = [&change.old, &change.new].map(|side| side.as_ref().map(|n| &n.status));
+                    changes.routes |= statuses[0] != statuses[1];
                 }),
             );
             self.sources = Some(Sources { namespaces: namespaces.store(), nodes: nodes.store(), _handlers: handlers });
@@ -122,8 +136,9 @@ impl GatewayApi {
 
     /// The addresses where Gateways are reached.
     pub fn addresses(&self) -> Addresses {
-        let nodes = self.sources.as_ref().map(|sources| find_addresses(&sources.nodes.list())).unwrap_or_default();
-        Addresses { nodes, has_pool: self.has_pool }
+        let nodes = self.sources.as_ref().map(|sources| sources.nodes.list()).unwrap_or_default();
+        let live = find_live_addresses(&nodes, self.virtual_address);
+        Addresses { nodes: &find_addresses(&nodes) | &live, live, has_pool: self.has_pool }
     }
 
     pub fn labels(&self, namespace: &str) -> BTreeMap<String, String> {

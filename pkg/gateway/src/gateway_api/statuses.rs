@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn gateways_report_only_the_ports_of_their_own_node() {
         let nodes = ["a", "b"].map(str::to_owned).into();
-        let addresses = Addresses { nodes: BTreeSet::new(), has_pool: false };
+        let addresses = Addresses { live: BTreeSet::new(), nodes: BTreeSet::new(), has_pool: false };
         let taken = BTreeMap::from([(80, "taken".to_owned())]);
         let fault = |node, failed_ports: &BTreeMap<u16, String>, reported: &str| {
             let place = Place { addresses: &addresses, node, nodes: &nodes, failed_ports };

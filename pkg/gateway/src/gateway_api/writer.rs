@@ -1,7 +1,7 @@
 //! Writes statuses. Every server's gateway does: a patch names the version that it is for, so only the first succeeds,
 //! and the others see that nothing is left to do.
 
-use std::time::Duration;
+use std::convert::Infallible;
 
 use client::Client;
 use http::Request;
@@ -11,25 +11,17 @@ use tokio::sync::watch;
 
 use super::Patches;
 use super::statuses::StatusPatch;
+use crate::writes::{RETRY, StatusWrites};
 
-/// How long to wait after a refusal before the rest is sent again.
-const RETRY: Duration = Duration::from_secs(10);
-
-/// Sends the patches as they come. Ends only with an error.
-pub async fn run(client: Client, mut patches: watch::Receiver<Patches>) -> Result<(), kube::Error> {
+/// Sends the patches as they come.
+pub async fn run(client: Client, mut patches: watch::Receiver<Patches>) -> Result<(), Infallible> {
+    let mut writes = StatusWrites::default();
     loop {
         let current = patches.borrow_and_update().clone();
-        let mut is_refused = false;
+        writes.forget_old();
+        let mut is_done = true;
         for patch in current.iter() {
-            match send(&client, patch).await {
-                // Deleted or changed meanwhile. A change leads to new patches.
-                Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
-                Err(kube::Error::Api(status)) => {
-                    tracing::warn!(path = patch.path, error = status.message, "a status was refused");
-                    is_refused = true;
-                }
-                sent => sent?,
-            }
+            is_done &= writes.write(&patch.path, &patch.body["status"], send(&client, patch)).await;
             // Those that are left may be out of date.
             if patches.has_changed().unwrap_or_default() {
                 break;
@@ -40,7 +32,7 @@ pub async fn run(client: Client, mut patches: watch::Receiver<Patches>) -> Resul
                 // The gateway ends, and this task with it.
                 std::future::pending::<()>().await;
             },
-            () = tokio::time::sleep(RETRY), if is_refused => {}
+            () = tokio::time::sleep(RETRY), if !is_done => {}
         }
     }
 }

@@ -10,7 +10,6 @@ use tokio::net::TcpStream;
 
 use super::api::Api;
 use super::servers::{Wire, fetch, get, serve_echo};
-use crate::Config;
 use crate::backend::Protocol;
 use crate::sync::IngressPorts;
 
@@ -59,12 +58,7 @@ async fn an_ingress_leads_to_the_endpoints_of_its_service() {
     let (api, shutdown, http) = (Api::new(), Shutdown::new(), free_address());
     let informers = Informers::new(api.client(), shutdown.clone());
     let ports = IngressPorts { http: http.port(), https: free_address().port() };
-    let config = Config { informers, address: http.ip(), node: "server".to_owned(), has_pool: false };
-    let stop = shutdown.clone();
-    let running = shutdown.spawn(async move {
-        crate::class::create_class(config.informers.client()).await?;
-        crate::serve(config, ports, stop).await
-    });
+    let running = shutdown.spawn(crate::serve(super::config(informers, false), ports, shutdown.clone()));
     let class = api.written(&format!("POST {CLASSES}")).await;
     assert_eq!(class["spec"]["controller"], "coracle.dev/ingress");
     assert_eq!(class["metadata"]["annotations"]["ingressclass.kubernetes.io/is-default-class"], "true");

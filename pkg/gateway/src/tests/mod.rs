@@ -17,6 +17,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use k8s_openapi::ByteString;
 use pki::{Authority, Sans};
+use reachability::{Peers, Unreachable};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Barrier;
@@ -24,6 +25,19 @@ use tokio::sync::Barrier;
 use self::servers::{Gateway, Wire, empty, fetch, get, serve_echo};
 use crate::backend::Protocol;
 use crate::types::Secret;
+
+fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
+    crate::Config {
+        informers,
+        address: Ipv4Addr::LOCALHOST.into(),
+        node: "server".to_owned(),
+        has_pool,
+        virtual_address: None,
+        peers: Peers::default(),
+        has_detour: false,
+        has_routes: tokio::sync::watch::Sender::default(),
+    }
+}
 
 /// An address of loopback that refuses connections as long as the socket exists.
 fn closed_port() -> (TcpSocket, SocketAddr) {
@@ -70,6 +84,30 @@ async fn requests_reach_their_backend_over_every_protocol() {
 }
 
 #[tokio::test]
+async fn a_request_that_waits_for_a_dead_node_goes_to_another() {
+    let gateway = Gateway::start();
+    let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let dead = silent.local_addr().unwrap();
+    gateway.route_to(&[dead, serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    let dying = async {
+        let (mut stream, _) = silent.accept().await.unwrap();
+        read_head(&mut stream).await;
+        gateway.peers.set(Unreachable::new([dead.to_string()], []));
+        stream
+    };
+    let (response, _open) = tokio::join!(fetch(gateway.http, Wire::Http1, None, get("/")), dying);
+    assert_eq!(response.status(), StatusCode::OK);
+}
+
+#[tokio::test]
+async fn a_gateway_that_stops_tells_clients_to_connect_again() {
+    let gateway = Gateway::start();
+    gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    gateway.proxy.send_clients_away();
+    assert_eq!(fetch(gateway.http, Wire::Http1, None, get("/")).await.headers()["connection"], "close");
+}
+
+#[tokio::test]
 async fn requests_without_an_endpoint_get_a_clear_status() {
     let gateway = Gateway::start();
     let (_closed, closed) = closed_port();
@@ -97,8 +135,8 @@ async fn endpoints_take_turns_and_replace_each_other() {
             assert_eq!(&response.body()[..], b"once");
             served.push(response.headers()["served-by"].to_str().unwrap().to_owned());
         }
-        // The second turn is that of the closed port, for which the next endpoint steps in.
-        assert_eq!(served.concat(), "abbabb");
+        // The second turn is that of the closed port, for which the others step in alternately.
+        assert_eq!(served.concat(), "abbaab");
     }
 }
 

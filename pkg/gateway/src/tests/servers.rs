@@ -19,6 +19,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
+use reachability::Peers;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use tokio::net::{TcpListener, TcpStream};
@@ -46,7 +47,8 @@ pub enum Wire {
 pub struct Gateway {
     pub http: SocketAddr,
     pub https: SocketAddr,
-    proxy: Arc<Proxy>,
+    pub proxy: Arc<Proxy>,
+    pub peers: Peers,
     certificates: Arc<Certificates>,
     pub shutdown: Shutdown,
 }
@@ -56,7 +58,8 @@ impl Gateway {
         let bind = || Listener::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let (http, https, shutdown) = (bind(), bind(), Shutdown::new());
         let [http_address, https_address] = [&http, &https].map(|listener| listener.0.local_addr().unwrap());
-        let proxy = Arc::new(Proxy::new(shutdown.clone()));
+        let peers = Peers::default();
+        let proxy = Arc::new(Proxy::new(peers.clone(), shutdown.clone()));
         let secure = Door::new(true, shutdown.clone()).unwrap();
         let certificates = secure.tls.as_ref().unwrap().0.clone();
         let doors = [(http_address, Door::new(false, shutdown.clone()).unwrap()), (https_address, secure)];
@@ -66,6 +69,7 @@ impl Gateway {
             http: http_address,
             https: https_address,
             proxy: proxy.clone(),
+            peers,
             certificates,
             shutdown: shutdown.clone(),
         };
@@ -81,10 +85,11 @@ impl Gateway {
         self.certificates.set(ServerNames::of_ingresses(hosts, self_signed().unwrap(), secrets, find));
     }
 
-    /// Sends all requests to these endpoints.
+    /// Sends all requests to these endpoints. Each is on a node that is named after its address.
     pub fn route_to(&self, addresses: &[SocketAddr], protocol: Protocol) {
         let backend = Backend::default();
-        backend.set(Endpoints { protocol, addresses: addresses.to_vec() });
+        let nodes = addresses.iter().map(|address| (*address, address.to_string())).collect();
+        backend.set(Endpoints { protocol, nodes, addresses: addresses.to_vec() });
         let mut table = IngressTable::of_ingresses();
         table.entry("", PathMatch::Prefix("/")).or_insert(IngressRoute {
             rule: Arc::new(Rule::to(Arc::new(backend))),

@@ -1,5 +1,7 @@
 //! Three servers with a virtual address and a pool for Services. The test itself is the client outside the cluster.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -8,10 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use hyper::Method;
 
-use super::Host;
 use super::balancers::WEB;
 use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts_with, start, step};
+use super::{Host, traffic};
 use crate::families::{Families, at};
 use crate::host::shell;
 use crate::http::Target;
@@ -24,7 +26,7 @@ const ADDRESSES_V6: [&str; 3] = ["fd08::200", "fd08::210", "fd08::211"];
 /// A client gives up an attempt after this time and tries again.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// The longest time without a success. It is generous, because all hosts share one machine and the build is not
-/// optimized; an idle machine needs less than a second.
+/// optimized; an idle machine needs less than two seconds.
 const GAP_MAX: Duration = Duration::from_secs(15);
 /// Successes after which a client has certainly moved on.
 const ENOUGH: u64 = 20;
@@ -32,11 +34,11 @@ const ENOUGH: u64 = 20;
 /// Makes a server fail.
 type Failure = fn(&mut Host) -> anyhow::Result<()>;
 
-pub fn move_with_the_leader() -> anyhow::Result<()> {
+pub fn stay_on_a_live_server() -> anyhow::Result<()> {
     move_in(Families::V4, ADDRESSES)
 }
 
-pub fn move_with_the_leader_ipv6() -> anyhow::Result<()> {
+pub fn stay_on_a_live_server_ipv6() -> anyhow::Result<()> {
     move_in(Families::V6, ADDRESSES_V6)
 }
 
@@ -68,15 +70,18 @@ fn move_in(families: Families, [vip, service, last]: [&'static str; 3]) -> anyho
         step("an empty pool is reported", || no_address_is_free(&k))?;
         k.run("create configmap counter")?;
         let target = Target::from_kubeconfig("server", &servers[0].kubeconfig())?.at(&vip_url);
-        let failures: [(&str, Failure); 3] = [
-            ("the process is killed", Host::kill),
-            ("the host loses its network", Host::unplug),
-            ("the server stops", Host::terminate),
-        ];
+        step("an Ingress has the virtual address", || {
+            k.run("create ingress web --rule='web.example/*=web:80'")?;
+            k.until(LIMIT, "get ingress web -o 'jsonpath={.status.loadBalancer.ingress[*].ip}'", |text| text == vip)?;
+            eventually(LIMIT, || servers.iter().try_for_each(|server| traffic::ask(&server.address, 80).map(drop)))
+        })?;
+        step("a restart costs no request", || restart_is_unnoticed(servers, vip, service))?;
+        let failures: [(&str, Failure); 2] =
+            [("the process is killed", Host::kill), ("the host loses its network", Host::unplug)];
         for (what, fail) in failures {
             step(what, || moves_on(servers, (vip, &target, &service_url), fail))?;
         }
-        Ok(())
+        step("the last server serves without a majority", || last_server_serves(servers, vip, service))
     })
 }
 
@@ -95,13 +100,7 @@ fn moves_on(
     (vip, target, service_url): (&str, &Target, &str),
     fail: Failure,
 ) -> anyhow::Result<()> {
-    let holder = eventually(LIMIT, || {
-        let holds =
-            |server: &Host| server.run("ip addr show dev eth0").is_ok_and(|text| text.contains(&format!(" {vip}/")));
-        let holders: Vec<usize> = (0..servers.len()).filter(|index| holds(&servers[*index])).collect();
-        ensure!(holders.len() == 1, "{holders:?} have the address");
-        Ok(holders[0])
-    })?;
+    let holder = find_holder(servers, vip)?;
     let (api, service) = (Client::start(api_client(target.clone())?), Client::start(web_client(service_url)));
     let begun = Instant::now();
     fail(&mut servers[holder])?;
@@ -116,6 +115,84 @@ fn moves_on(
     let server = &mut servers[holder];
     server.plug_in()?;
     if server.pid() == 0 { restart(server, "") } else { ready(server) }
+}
+
+/// Waits until exactly one server has the address.
+fn find_holder(servers: &[Host], vip: &str) -> anyhow::Result<usize> {
+    let holds =
+        |server: &Host| server.run("ip addr show dev eth0").is_ok_and(|text| text.contains(&format!(" {vip}/")));
+    eventually(LIMIT, || {
+        let holders: Vec<usize> = (0..servers.len()).filter(|index| holds(&servers[*index])).collect();
+        ensure!(holders.len() == 1, "{holders:?} have the address");
+        Ok(holders[0])
+    })
+}
+
+/// The holder restarts under requests to the virtual addresses and to its own. A connection to the Service outlives it.
+fn restart_is_unnoticed(servers: &mut [Host], vip: &str, service: &str) -> anyhow::Result<()> {
+    let server = &mut servers[find_holder(servers, vip)?];
+    let (own, ended) = (server.address.clone(), AtomicBool::new(false));
+    let ask =
+        |address: &str| shell(&format!("curl -gsSf -m 10 -H Host:web.example http://{}/hostname", at(address, 80)));
+    let ask_all = || [vip, service, &own].into_iter().try_for_each(|address| ask(address).map(drop));
+    let mut open = TcpStream::connect(at(service, 80))?;
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| {
+            while !ended.load(Ordering::Relaxed) {
+                ask_all()?;
+            }
+            anyhow::Ok(())
+        });
+        let restarted = server.terminate().and_then(|()| {
+            ask_all()?;
+            open.set_read_timeout(Some(LIMIT))?;
+            open.write_all(b"GET /hostname HTTP/1.0\r\n\r\n")?;
+            open.read_exact(&mut [0]).context("the connection from before the stop")?;
+            restart(server, "")?;
+            eventually(LIMIT, || {
+                ensure!(!server.run("nft list tables")?.contains("coracle_gateway"), "the detour stays");
+                Ok(())
+            })?;
+            ask_all()
+        });
+        ended.store(true, Ordering::Relaxed);
+        restarted.and(client.join().ok().context("the client panicked")?)
+    })
+}
+
+/// The holder and another server are lost. The third one ends its watches and serves, also after a reboot.
+fn last_server_serves(servers: &mut [Host], vip: &str, service: &str) -> anyhow::Result<()> {
+    servers.swap(0, find_holder(servers, vip)?);
+    let (last, lost) = servers.split_last_mut().context("no server")?;
+    let serves = |when: &str| {
+        let begun = Instant::now();
+        eventually(LIMIT, || traffic::ask(vip, 80).and_then(|_| traffic::ask(service, 80)))?;
+        println!("  served {:.2} s after {when}", begun.elapsed().as_secs_f64());
+        anyhow::Ok(())
+    };
+    let k = last.kubectl()?;
+    let refuses = |query: &str| {
+        let answer = k.run(&format!("get --raw '/api/v1/namespaces?resourceVersion=0{query}'"));
+        ensure!(answer.is_err_and(|error| format!("{error:#}").contains("cannot reach a majority")), "no refusal");
+        Ok(())
+    };
+    lost.iter_mut().try_for_each(Host::unplug)?;
+    serves("the loss")?;
+    eventually(LIMIT, || refuses("&watch=true&timeoutSeconds=60"))?;
+    k.run("get --raw '/api/v1/namespaces?resourceVersion=0'")?;
+    ensure!(k.run("get --raw /readyz").is_err(), "ready without a majority");
+
+    last.reboot()?;
+    last.relaunch()?;
+    serves("a reboot")?;
+    refuses("")?;
+    last.terminate()?;
+    last.relaunch()?;
+    serves("a restart")?;
+    lost.iter_mut().try_for_each(Host::plug_in)?;
+    ready(last)?;
+    find_holder(servers, vip)?;
+    serves("the repair")
 }
 
 /// Starts a server again with more flags.

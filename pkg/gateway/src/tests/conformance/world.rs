@@ -15,7 +15,6 @@ use pki::{Authority, Sans};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::Config;
 use crate::backend::Protocol;
 use crate::sync::IngressPorts;
 use crate::tests::api::Api;
@@ -78,7 +77,7 @@ impl World {
         let world = Self { api, shutdown, ports, servers, _slow: slow };
         world.create_base();
         let informers = Informers::new(world.api.client(), world.shutdown.clone());
-        let config = Config { informers, address: Ipv4Addr::LOCALHOST.into(), node: "server".to_owned(), has_pool };
+        let config = crate::tests::config(informers, has_pool);
         let ports = IngressPorts { http: world.port(80), https: world.port(443) };
         world.shutdown.spawn(crate::serve(config, ports, world.shutdown.clone()));
         world

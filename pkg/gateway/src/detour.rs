@@ -1,0 +1,93 @@
+//! Where new connections go while this server restarts.
+//!
+//! The kernel passes them to another server's gateway. Where that is not possible it drops their first packet, which
+//! clients repeat, instead of refusing them. The rules expire by themselves if no next process removes them.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use client::Scope;
+use families::{Family, HasFamily as _};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::Config;
+use crate::site::Site;
+use crate::status::CONTROL_PLANE;
+use crate::types::Node;
+
+const TABLE: &str = "inet coracle_gateway";
+const SECONDS: u32 = 60;
+/// The time for another gateway to accept a connection.
+const ANSWER_LIMIT: Duration = Duration::from_millis(500);
+
+pub async fn begin(config: &Config, sites: &[Site]) {
+    let (v4, v6) = tokio::join!(find_other(config, sites, Family::V4), find_other(config, sites, Family::V6));
+    let others: Vec<_> = v4.into_iter().chain(v6).collect();
+    match nft::apply(&script(config.address, sites, &others)).await {
+        Ok(()) if others.is_empty() => tracing::info!("new connections to the gateway wait for its next start"),
+        Ok(()) => tracing::info!(to = ?others, "new connections to the gateway go to another server"),
+        Err(error) => tracing::warn!(%error, "new connections to the gateway are refused until its next start"),
+    }
+}
+
+/// Lets connections reach the gateway's ports on this machine again. Those that went elsewhere stay there.
+pub async fn end() {
+    nft::remove(TABLE).await;
+}
+
+/// The other server whose gateway answers first.
+async fn find_other(config: &Config, sites: &[Site], family: Family) -> Option<IpAddr> {
+    let port = sites.iter().find(|site| site.own.is_none())?.port;
+    let nodes = config.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE)).store().list();
+    let mut attempts = FuturesUnordered::new();
+    for node in nodes.iter().filter(|node| node.metadata.name != config.node) {
+        let addresses = node.addresses("InternalIP").filter_map(|text| text.parse::<IpAddr>().ok());
+        for address in addresses.filter(|address| address.family() == family) {
+            let connecting = timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(address, port)));
+            attempts.push(async move { matches!(connecting.await, Ok(Ok(_))).then_some(address) });
+        }
+    }
+    loop {
+        if let Some(address) = attempts.next().await? {
+            return Some(address);
+        }
+    }
+}
+
+/// `bound` is the address that the gateway listens on.
+fn script(bound: IpAddr, sites: &[Site], others: &[IpAddr]) -> String {
+    let ports: BTreeSet<_> = sites.iter().map(|site| site.port.to_string()).collect();
+    let ports = Vec::from_iter(ports).join(", ");
+    let to = |address: IpAddr| format!("{} daddr {address}", nft::prefix(address.family()));
+    let here = if bound.is_unspecified() { "fib daddr type local".to_owned() } else { to(bound) };
+    let new = "tcp dport @ports tcp flags & (syn | ack) == syn";
+    let mut rules = vec![format!("hold {new} {here} drop")];
+    // Another gateway could not tell which Gateway such a connection is for.
+    for own in sites.iter().filter_map(|site| site.own).collect::<BTreeSet<_>>() {
+        rules.extend([format!("pass-on {} return", to(own)), format!("hold {new} {} drop", to(own))]);
+    }
+    for other in others.iter().filter(|other| bound.is_unspecified() || bound.family() == other.family()) {
+        let ip = nft::prefix(other.family());
+        // The other server's own connections wait, so it never chooses this one in turn.
+        rules.push(format!("pass-on {new} {here} {ip} saddr != {other} dnat {ip} to {other}"));
+        rules.push(format!("way-back {new} {} ct status dnat masquerade fully-random", to(*other)));
+    }
+    let rules: Vec<_> = rules.iter().map(|rule| format!("add rule {TABLE} {rule}\n")).collect();
+    // Services and host ports are translated first.
+    format!(
+        "add table {TABLE}
+delete table {TABLE}
+table {TABLE} {{
+    set ports {{ type inet_service; timeout {SECONDS}s; elements = {{ {ports} }}; }}
+    chain pass-on {{ type nat hook prerouting priority dstnat + 10; }}
+    chain way-back {{ type nat hook postrouting priority srcnat + 10; }}
+    chain hold {{ type filter hook input priority filter; }}
+}}
+{}",
+        rules.concat()
+    )
+}

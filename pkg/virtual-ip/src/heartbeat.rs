@@ -1,0 +1,115 @@
+//! The frames with which servers tell each other that they live. They travel beside ARP and below IP, so they need no
+//! open port, and they reach exactly the servers that compete for the same neighbours.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use netlink::Mac;
+
+/// IEEE 802 leaves this type to local use.
+pub const ETHERTYPE: u16 = 0x88b5;
+/// Later versions may append fields.
+const MAGIC: &[u8; 8] = b"coracle1";
+const NOBODY: Mac = Mac([0; 6]);
+
+/// What a server can do for the clients of the addresses.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Fitness {
+    /// Its gateway has its routes.
+    pub has_routes: bool,
+    /// Its API server is ready, which needs a majority.
+    pub has_api: bool,
+    /// It stops, and only finishes the connections that it has.
+    pub is_leaving: bool,
+}
+
+impl Fitness {
+    /// A greater one is better.
+    pub(crate) fn rank(self) -> impl Ord {
+        (!self.is_leaving, self.has_api, self.has_routes)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Heartbeat {
+    pub from: Mac,
+    /// The first virtual address, which tells the clusters on a link apart.
+    pub group: IpAddr,
+    /// The server that has the addresses, as the sender sees it.
+    pub holder: Option<Mac>,
+    pub fitness: Fitness,
+    /// Whether the sender leads the store.
+    pub leads: bool,
+    /// Whether the sender, as the holder, leaves an address to another machine.
+    pub defers: bool,
+    /// The sender's own IPv4 and IPv6 address on the link.
+    pub addresses: [Option<IpAddr>; 2],
+}
+
+impl Heartbeat {
+    pub fn new(from: Mac, group: IpAddr) -> Self {
+        Self {
+            from,
+            group,
+            holder: None,
+            fitness: Fitness::default(),
+            leads: false,
+            defers: false,
+            addresses: [None; 2],
+        }
+    }
+
+    pub fn holds(&self) -> bool {
+        self.holder == Some(self.from)
+    }
+
+    pub fn frame(&self) -> Vec<u8> {
+        let Fitness { has_routes, has_api, is_leaving } = self.fitness;
+        let flags = [has_routes, has_api, is_leaving, self.leads, self.defers].map(u8::from);
+        let addresses = [Some(self.group), self.addresses[0], self.addresses[1]].map(|address| match address {
+            Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
+            Some(IpAddr::V6(address)) => address.octets(),
+            None => [0; 16],
+        });
+        let (kind, holder) = (ETHERTYPE.to_be_bytes(), self.holder.unwrap_or(NOBODY));
+        [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened()].concat()
+    }
+
+    pub fn read(frame: &[u8]) -> Option<Self> {
+        let (from, rest) = frame.get(6..)?.split_first_chunk()?;
+        let (holder, rest) = rest.strip_prefix(&ETHERTYPE.to_be_bytes())?.strip_prefix(MAGIC)?.split_first_chunk()?;
+        let (flags, rest) = rest.split_first_chunk::<5>()?;
+        let [has_routes, has_api, is_leaving, leads, defers] = flags.map(|flag| flag != 0);
+        let [group, v4, v6] = rest
+            .as_chunks::<16>()
+            .0
+            .first_chunk::<3>()?
+            .map(|octets| Some(Ipv6Addr::from(octets).to_canonical()).filter(|address| !address.is_unspecified()));
+        Some(Self {
+            from: Mac(*from),
+            group: group?,
+            holder: Some(Mac(*holder)).filter(|holder| *holder != NOBODY),
+            fitness: Fitness { has_routes, has_api, is_leaving },
+            leads,
+            defers,
+            addresses: [v4, v6],
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_frames_are_read() {
+        let plain = Heartbeat::new(Mac([2; 6]), [192, 0, 2, 10].into());
+        let addresses = ["192.0.2.1", "fd00::1"].map(|text| text.parse().ok());
+        let fitness = Fitness { has_api: true, ..Fitness::default() };
+        for beat in [plain, Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, ..plain }] {
+            let frame = beat.frame();
+            assert_eq!(Heartbeat::read(&frame), Some(beat));
+            assert_eq!(Heartbeat::read(&[&frame[..], b"later"].concat()), Some(beat));
+            assert!((0..frame.len()).all(|length| Heartbeat::read(&frame[..length]).is_none()));
+        }
+    }
+}
