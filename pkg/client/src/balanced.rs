@@ -1,8 +1,8 @@
 //! A [`Client`] for several API servers. It stays with one server until that fails, then switches to another.
 //!
 //! All servers have the same name in their certificates, so that a server may have any address. A connection ends when
-//! its server dies (the kernel reports it at once), after about three seconds of network silence, or when the client
-//! switches to another server. No separate health checks are needed.
+//! its server dies (the kernel reports it at once), after about three seconds of network silence, after six seconds in
+//! which a frozen server answers no HTTP/2 ping, or when the client switches to another server.
 
 use std::io;
 use std::pin::Pin;
@@ -21,11 +21,12 @@ use kube::Client;
 use kube::client::Body;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tower::{BoxError, Service, ServiceBuilder};
 
 use crate::connect::{Https, transport};
+use crate::refusals::reporting_client;
 use crate::servers::{HEAD_START, Servers};
 
 /// The name in every server's certificate.
@@ -34,6 +35,8 @@ const SERVER_NAME: &str = "kubernetes";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server may stay silent after that. The port of a starting server is open before it serves requests.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+/// The silence before an HTTP/2 ping, and the time for its answer. The kernel of a frozen server still answers TCP.
+const PING_AFTER: Duration = Duration::from_secs(3);
 /// TCP keepalive: the time before the first probe, and between probes.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 const PROBES: u32 = 2;
@@ -50,7 +53,7 @@ pub struct Balanced {
 impl Balanced {
     /// `tls` must trust the cluster's servers; it also has the client's own identity.
     pub fn new(servers: Servers, tls: rustls::ClientConfig) -> Self {
-        let transport = transport(tls, Connector(servers.clone()));
+        let transport = transport(tls, Connector(servers.clone()), PING_AFTER);
         Self { servers, transport }
     }
 
@@ -67,7 +70,7 @@ impl Balanced {
     }
 
     fn make(&self, agent: &'static str, token: Option<HeaderValue>) -> Client {
-        let servers = self.servers.clone();
+        let (servers, is_joining) = (self.servers.clone(), token.is_some());
         let service = ServiceBuilder::new()
             .map_request(move |request: Request<Body>| prepare(request, agent, token.as_ref()))
             .map_response(move |response: Response<Incoming>| {
@@ -76,7 +79,8 @@ impl Balanced {
             })
             .map_err(BoxError::from)
             .service(self.transport.clone());
-        Client::new(service, "default")
+        // A joining machine explains refusals to its user itself.
+        if is_joining { Client::new(service, "default") } else { reporting_client(service, "default") }
     }
 }
 
@@ -114,7 +118,7 @@ impl Service<Uri> for Connector {
             let guard = servers.chosen(&server);
             let left = Box::pin(guard.token().cancelled_owned());
             let silent = Some(Box::pin(tokio::time::sleep(GREETING_TIMEOUT)));
-            Ok(TokioIo::new(Guarded { stream, server, servers, left, silent }))
+            Ok(TokioIo::new(Guarded { stream, server, servers, left, silent, heard: Instant::now() }))
         })
     }
 }
@@ -137,7 +141,7 @@ async fn first_that_answers(servers: &Servers) -> io::Result<(String, TcpStream)
             Some((server, outcome)) = running.next() => match outcome {
                 Ok(stream) => return Ok((server, stream)),
                 Err(error) => {
-                    servers.failed(&server);
+                    servers.failed(&server, &error);
                     failures.push(format!("{server}: {error}"));
                 }
             },
@@ -175,6 +179,17 @@ pub struct Guarded {
     left: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Set until the server has sent something.
     silent: Option<Pin<Box<Sleep>>>,
+    /// When the server last sent something.
+    heard: Instant,
+}
+
+impl Drop for Guarded {
+    /// HTTP/2 drops a connection whose ping got no answer. The next one must not wait for the same server.
+    fn drop(&mut self) {
+        if self.heard.elapsed() >= 2 * PING_AFTER {
+            self.servers.failed(&self.server, &"the server does not answer pings");
+        }
+    }
 }
 
 impl Guarded {
@@ -204,7 +219,7 @@ impl Guarded {
         if let Poll::Ready(Err(error)) = &outcome
             && error.kind() != io::ErrorKind::ConnectionAborted
         {
-            self.servers.failed(&self.server);
+            self.servers.failed(&self.server, error);
         }
         outcome
     }
@@ -214,6 +229,9 @@ impl AsyncRead for Guarded {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.poll_left(cx)?;
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if read.is_ready() {
+            self.heard = Instant::now();
+        }
         let outcome = self.poll_greeting(cx, read);
         self.note(outcome)
     }
@@ -292,6 +310,21 @@ mod tests {
         let read = tokio::io::AsyncReadExt::read(&mut connection, &mut [0; 8]).await;
         assert_eq!(read.map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));
         assert_ne!(servers.order().first(), Some(&address), "the next connection goes elsewhere");
+    }
+
+    #[tokio::test]
+    async fn the_client_leaves_a_server_that_freezes() {
+        let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = frozen.local_addr().expect("bound").to_string();
+        let servers = Servers::new(&address, None);
+        let connect = || Connector(servers.clone()).call(Uri::from_static("https://kubernetes"));
+        drop(connect().await.expect("the kernel answers"));
+        assert_eq!(servers.current(), Some(address), "an ordinary close is no failure");
+        let connection = connect().await.expect("the kernel answers");
+        tokio::time::pause();
+        tokio::time::advance(2 * PING_AFTER).await;
+        drop(connection);
+        assert_eq!(servers.current(), None);
     }
 
     #[test]

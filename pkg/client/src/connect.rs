@@ -19,7 +19,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use secrecy::ExposeSecret as _;
 use tower::{BoxError, Service, ServiceBuilder};
 
-/// A connection is probed after this much silence, and closed if the probe gets no answer for as long again.
+use crate::refusals::reporting_client;
+
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -90,7 +91,7 @@ pub async fn from_kubeconfig_with_agent(path: &Path, agent: &str) -> Result<Clie
     http.enforce_http(false);
     http.set_nodelay(true);
     http.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let transport = transport(tls_config(&config)?, http);
+    let transport = transport(tls_config(&config)?, http, KEEP_ALIVE);
 
     let auth = |e| Error::Auth(Box::new(e));
     let agent = HeaderValue::from_str(agent).unwrap_or(HeaderValue::from_static("coracle"));
@@ -104,13 +105,18 @@ pub async fn from_kubeconfig_with_agent(path: &Path, agent: &str) -> Result<Clie
         })
         .map_err(BoxError::from)
         .service(transport);
-    Ok(Client::new(service, config.default_namespace))
+    Ok(reporting_client(service, &config.default_namespace))
 }
 
 pub(crate) type Https<C> = hyper_rustls::HttpsConnector<C>;
 
-/// An HTTP client on the connections that `connector` opens, with HTTP/2 if the server supports it.
-pub(crate) fn transport<C>(tls: rustls::ClientConfig, connector: C) -> legacy::Client<Https<C>, Body>
+/// An HTTP client on the connections that `connector` opens, with HTTP/2 if the server supports it. It probes a
+/// connection after `keep_alive` of silence, and closes it if the probe gets no answer for as long again.
+pub(crate) fn transport<C>(
+    tls: rustls::ClientConfig,
+    connector: C,
+    keep_alive: Duration,
+) -> legacy::Client<Https<C>, Body>
 where
     C: Service<http::Uri> + Clone + Send + Sync + 'static,
     C::Response: Connection + hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
@@ -125,8 +131,8 @@ where
     legacy::Client::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .http2_keep_alive_timeout(KEEP_ALIVE)
+        .http2_keep_alive_interval(keep_alive)
+        .http2_keep_alive_timeout(keep_alive)
         .http2_keep_alive_while_idle(true)
         // The same flow control windows as client-go, so that long lists need not wait for window updates.
         .http2_initial_stream_window_size(4 << 20)
@@ -143,7 +149,7 @@ where
     B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
-    Client::new(service, default_namespace)
+    reporting_client(service, default_namespace)
 }
 
 fn tls_config(config: &Config) -> Result<rustls::ClientConfig, Error> {

@@ -7,7 +7,9 @@
 use std::any::TypeId;
 use std::collections::HashMap;
 use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use component_base::Shutdown;
 use kube::Client;
@@ -15,7 +17,12 @@ use parking_lot::Mutex;
 
 use crate::cached::{Cached, Scope, Source};
 use crate::reflector;
+use crate::repeats::should_log;
+use crate::saved::SavedCopy;
 use crate::store::{Change, Core, Feeder, Handler, Store, Subscription};
+
+/// How long an informer with a saved copy waits for the first list.
+const FIRST_LIST_WAIT: Duration = Duration::from_secs(1);
 
 /// Stops the reflector when the last handle is dropped.
 struct Running(Shutdown);
@@ -40,12 +47,20 @@ pub struct Informers {
     client: Client,
     shutdown: Shutdown,
     running: Arc<Mutex<HashMap<Id, Weak<Shared>>>>,
+    folder: Option<Arc<Path>>,
 }
 
 impl Informers {
     /// Informers that read through `client` until `shutdown`.
     pub fn new(client: Client, shutdown: Shutdown) -> Self {
-        Self { client, shutdown, running: Arc::default() }
+        Self { client, shutdown, running: Arc::default(), folder: None }
+    }
+
+    /// Keeps a copy of the objects in `folder`. If no server answers within a second, an informer starts with its copy
+    /// and counts as synced. The copy can be of any age: serve traffic from it, but do nothing irreversible.
+    #[must_use]
+    pub fn saved_in(self, folder: impl Into<PathBuf>) -> Self {
+        Self { folder: Some(folder.into().into()), ..self }
     }
 
     /// Returns the informer of a kind. It runs as long as anyone holds a handle.
@@ -69,11 +84,23 @@ impl Informers {
         let core = Arc::new(make(id.1.path.clone()));
         let shared = Arc::new(Shared { core: core.clone(), running: Running(stop.clone()) });
         let (client, source) = (self.client.clone(), id.1.clone());
+        let copy = self.folder.as_ref().map(|folder| SavedCopy::new(folder, &source));
+        let mut receiver = feeder(core.clone());
+        if let Some(copy) = &copy {
+            receiver = copy.record(receiver);
+            self.shutdown.spawn(copy.clone().keep_written(stop.clone()));
+        }
         self.shutdown.spawn(async move {
+            let greet = async {
+                if let Some(copy) = &copy {
+                    start_from_copy(copy, &core, feeder(core.clone())).await;
+                }
+                core.greet().await;
+            };
             tokio::select! {
                 biased;
-                () = reflector::follow(client, source, feeder(core.clone()), stop) => {}
-                () = core.greet() => {}
+                () = reflector::follow(client, source, receiver, stop) => {}
+                () = greet => {}
             }
         });
         running.retain(|_, shared| shared.strong_count() > 0);
@@ -83,6 +110,18 @@ impl Informers {
 
     pub fn client(&self) -> &Client {
         &self.client
+    }
+}
+
+/// Fills the store from its copy unless a server answers first. It runs in the reflector's task, so that the copy never
+/// replaces a server's list.
+async fn start_from_copy(copy: &SavedCopy, core: &Core, mut receiver: reflector::Receiver) {
+    let is_late = tokio::time::timeout(FIRST_LIST_WAIT, core.synced_if_served()).await.is_err();
+    if is_late && copy.list(&mut *receiver).await && !core.is_answered() {
+        if should_log("starting from saved objects") {
+            tracing::info!("no API server has answered yet; serving the last known state");
+        }
+        receiver.finish();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Metrics of reflectors and work queues, with upstream's names where it has the same ones.
+//! Metrics of clients, reflectors and work queues, with upstream's names where it has the same ones.
 
 use std::sync::LazyLock;
 
@@ -38,6 +38,21 @@ pub(crate) fn watch(path: &str) {
 
 pub(crate) fn relist_changes(path: &str, count: u64) {
     RELIST_CHANGES.get_or_create(&Resource { resource: path.to_owned() }).inc_by(count);
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Refusal {
+    method: String,
+    code: u16,
+}
+
+static REFUSED_WRITES: LazyLock<Family<Refusal, Counter>> = LazyLock::new(|| {
+    let help = "Writes of Coracle's own loops that the API server refused as forbidden or invalid";
+    register("coracle_client_refused_writes", help, Family::default())
+});
+
+pub(crate) fn refused_write(method: &str, code: u16) {
+    REFUSED_WRITES.get_or_create(&Refusal { method: method.to_owned(), code }).inc();
 }
 
 static DEPTH: LazyLock<Family<Name, Gauge>> =

@@ -26,10 +26,11 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::event::{Event, JustRevision};
 use self::lines::Lines;
 pub use self::receive::Sink;
-use self::receive::{Receive, advance};
-pub(crate) use self::receive::{Receiver, receiver};
+use self::receive::advance;
+pub(crate) use self::receive::{Receive, Receiver, receiver};
 use crate::cached::Source;
-use crate::metrics;
+use crate::repeats::should_log;
+use crate::{metrics, raw};
 
 /// The page size of lists.
 const PAGE: &str = "500";
@@ -37,6 +38,8 @@ const PAGE: &str = "500";
 const EVENT_BYTES_MAX: usize = 16 << 20;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The longest pause during an outage. Such attempts cost a server next to nothing, and the pause delays the recovery.
+const OUTAGE_BACKOFF_MAX: Duration = Duration::from_secs(4);
 /// A watch that ends sooner without an event counts as failed, to protect a broken server from constant retries.
 const SHORT_WATCH: Duration = Duration::from_secs(1);
 /// A connection is closed if a watch stays silent this much longer than its requested timeout.
@@ -45,7 +48,7 @@ const WATCH_GRACE: Duration = Duration::from_secs(30);
 /// Why a list or a watch ended.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("{0}")]
+    #[error("{}", raw::root_cause(.0))]
     Request(#[from] kube::Error),
     #[error("reading the response: {0}")]
     Body(String),
@@ -69,9 +72,27 @@ impl Failure {
     /// Whether the watch cannot continue from its revision, so that a new list is needed.
     fn needs_list(&self) -> bool {
         match self {
-            Self::Status { code, reason, .. } => *code == 410 || reason == "Expired" || reason == "Gone",
+            Self::Status { code, reason, message } => {
+                // The last case is a store that went back in time.
+                *code == 410
+                    || reason == "Expired"
+                    || reason == "Gone"
+                    || message.contains("Too large resource version")
+            }
             Self::Parse { .. } | Self::TooLarge => true,
             _ => false,
+        }
+    }
+
+    /// Whether the server is out of reach or out of service, which all reflectors meet alike.
+    fn is_outage(&self) -> bool {
+        matches!(self, Self::Request(_) | Self::Body(_) | Self::Short | Self::Status { code: 500.., .. })
+    }
+
+    fn log(&self, path: &str) {
+        let error = self.to_string();
+        if should_log((&error, (!self.is_outage()).then_some(path))) {
+            tracing::warn!(path, error, "list failed, retrying");
         }
     }
 }
@@ -91,7 +112,8 @@ pub(crate) async fn follow(client: Client, source: Source, mut sink: Receiver, s
     let reflect = async {
         let mut backoff = Backoff::default();
         loop {
-            match reflect(&client, &source, &mut *sink, &mut backoff).await {
+            let failure = reflect(&client, &source, &mut *sink, &mut backoff).await;
+            match &failure {
                 Failure::Status { code: 410, .. } => {
                     tracing::debug!(path = source.path, "revision expired; listing again")
                 }
@@ -100,9 +122,9 @@ pub(crate) async fn follow(client: Client, source: Source, mut sink: Receiver, s
                     tracing::debug!(path = source.path, "not served, retrying");
                     sink.not_served();
                 }
-                failure => tracing::warn!(path = source.path, error = %failure, "list failed, retrying"),
+                failure => failure.log(&source.path),
             }
-            backoff.wait().await;
+            backoff.wait(&failure).await;
         }
     };
     shutdown.race(reflect).await;
@@ -122,13 +144,14 @@ async fn reflect(client: &Client, source: &Source, sink: &mut dyn Receive, backo
         if revision != before || started.elapsed() > SHORT_WATCH {
             backoff.reset();
         }
-        match ended {
+        let failure = match ended {
             Ok(()) if revision != before || started.elapsed() > SHORT_WATCH => continue,
-            Ok(()) => tracing::debug!(path = source.path, error = %Failure::Short, "watching again"),
+            Ok(()) => Failure::Short,
             Err(failure) if failure.needs_list() => return failure,
-            Err(failure) => tracing::debug!(path = source.path, error = %failure, "watch ended, watching again"),
-        }
-        backoff.wait().await;
+            Err(failure) => failure,
+        };
+        tracing::debug!(path = source.path, error = %failure, "watch ended, watching again");
+        backoff.wait(&failure).await;
     }
 }
 
@@ -298,22 +321,23 @@ fn apply_unusual(line: &str, revision: &mut String, sink: &mut dyn Receive) -> R
 /// Delays that double. Each is random, between half and all of its nominal length.
 #[derive(Default)]
 struct Backoff {
-    failures: u32,
+    /// The nominal length of the last delay.
+    last: Duration,
 }
 
 impl Backoff {
     fn reset(&mut self) {
-        self.failures = 0;
+        self.last = Duration::ZERO;
     }
 
-    fn next(&mut self) -> Duration {
-        let nominal = BACKOFF_MIN.saturating_mul(1 << self.failures.min(16)).min(BACKOFF_MAX);
-        self.failures += 1;
-        nominal.mul_f64(rand::rng().random_range(0.5..1.0))
+    fn next(&mut self, failure: &Failure) -> Duration {
+        let max = if failure.is_outage() { OUTAGE_BACKOFF_MAX } else { BACKOFF_MAX };
+        self.last = (self.last * 2).clamp(BACKOFF_MIN, max);
+        self.last.mul_f64(rand::rng().random_range(0.5..1.0))
     }
 
-    async fn wait(&mut self) {
-        tokio::time::sleep(self.next()).await;
+    async fn wait(&mut self, failure: &Failure) {
+        tokio::time::sleep(self.next(failure)).await;
     }
 }
 
@@ -370,9 +394,10 @@ mod tests {
     #[test]
     fn backoff_grows_and_stays_bounded() {
         let mut backoff = Backoff::default();
-        let waits: Vec<_> = (0..40).map(|_| backoff.next()).collect();
+        let waits: Vec<_> = (0..40).map(|_| backoff.next(&Failure::TooLarge)).collect();
         assert!(waits[0] >= BACKOFF_MIN / 2 && waits[0] <= BACKOFF_MIN);
         assert!(waits.iter().all(|wait| *wait <= BACKOFF_MAX));
         assert!(*waits.last().unwrap() >= BACKOFF_MAX / 2);
+        assert!(backoff.next(&status_failure(503, b"")) <= OUTAGE_BACKOFF_MAX);
     }
 }

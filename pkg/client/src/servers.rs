@@ -4,12 +4,15 @@
 //! file, and the address that the user configured is never dropped, so that a machine finds its cluster again after any
 //! absence.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use component_base::Shutdown;
 use parking_lot::Mutex;
+
+use crate::repeats::should_log;
 
 /// More servers than any cluster has. A longer list is invalid.
 const SERVERS_MAX: usize = 64;
@@ -130,7 +133,11 @@ impl Servers {
         self.0.state.lock().order()
     }
 
-    pub(crate) fn failed(&self, server: &str) {
+    pub(crate) fn failed(&self, server: &str, cause: &dyn Display) {
+        let cause = cause.to_string();
+        if should_log((server, &cause)) {
+            tracing::warn!(server, cause, "the connection to an API server failed");
+        }
         let mut state = self.0.state.lock();
         state.fail(server);
         if state.current.as_deref() == Some(server) {
@@ -160,7 +167,9 @@ impl Servers {
             && state.all().len() > 1
             && let Some(server) = state.current.clone()
         {
-            tracing::warn!(server, "the server refuses requests; trying another");
+            if should_log((&server, status)) {
+                tracing::warn!(server, %status, "the server refuses requests; trying another");
+            }
             state.fail(&server);
             state.leave();
         }
@@ -200,9 +209,9 @@ mod tests {
         servers.learn(names(&["a:1", "b:1"]));
         let guard = servers.chosen("b:1");
         assert_eq!(servers.order(), ["b:1", "a:1", "c:1"]);
-        servers.failed("b:1");
+        servers.failed("b:1", &"refused");
         assert!(guard.is_triggered(), "its connections end");
-        servers.failed("a:1");
+        servers.failed("a:1", &"refused");
         assert_eq!(servers.order(), ["c:1", "b:1", "a:1"]);
         servers.chosen("a:1");
         assert_eq!(servers.order(), ["a:1", "c:1", "b:1"]);

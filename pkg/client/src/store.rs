@@ -109,6 +109,11 @@ impl Core {
         *self.progress.borrow() == Progress::Synced
     }
 
+    /// Whether the server has listed the collection, or said that it does not know it.
+    pub(crate) fn is_answered(&self) -> bool {
+        *self.progress.borrow() != Progress::Unknown
+    }
+
     pub(crate) fn subscribe(&self) -> Arc<Pending> {
         let pending = Arc::new(Pending::default());
         let mut state = self.state.write();

@@ -8,3 +8,5 @@ mod election;
 mod fake;
 mod handlers;
 mod reflector;
+mod refusals;
+mod saved;

@@ -1,0 +1,178 @@
+//! A copy of an informer's objects on disk, from which a node serves traffic while no API server answers.
+//!
+//! The copy has the server's JSON, so that any version can read it into its own types. Memory holds only the changes
+//! that are not written yet.
+
+mod journal;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use component_base::Shutdown;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+
+use self::journal::{Journal, Objects};
+use crate::cached::{Source, percent_encode};
+use crate::reflector::{Receive, Receiver};
+use crate::repeats::should_log;
+
+/// The changes of this period share a write.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Changes that the file lacks.
+#[derive(Default)]
+struct Unwritten {
+    /// Whether `objects` is the whole collection.
+    is_whole: bool,
+    objects: Objects,
+}
+
+impl Unwritten {
+    fn add(&mut self, later: Self) {
+        if later.is_whole {
+            *self = later;
+        } else {
+            self.objects.extend(later.objects);
+        }
+    }
+}
+
+/// The copy of one collection.
+pub(crate) struct SavedCopy {
+    path: PathBuf,
+    journal: Mutex<Journal>,
+    unwritten: Mutex<Unwritten>,
+    changed: Notify,
+}
+
+impl SavedCopy {
+    pub fn new(folder: &Path, source: &Source) -> Arc<Self> {
+        let resource = source.path.rsplit('/').next().unwrap_or_default();
+        let hash = pki::fingerprint(format!("{} {}", source.uri(&[]), source.accept).as_bytes());
+        let path = folder.join(format!("{resource}-{hash:.16}"));
+        let journal = Mutex::new(Journal::new(path.clone()));
+        Arc::new(Self { path, journal, unwritten: Mutex::default(), changed: Notify::new() })
+    }
+
+    /// Returns a receiver that notes everything for the file, and passes it on to `next`.
+    pub fn record(self: &Arc<Self>, next: Receiver) -> Receiver {
+        Box::new(Recording { copy: self.clone(), next, listed: Objects::new(), is_served: true })
+    }
+
+    /// Adds the saved objects to a new list of `receiver`. Returns whether that list is complete.
+    pub async fn list(&self, receiver: &mut dyn Receive) -> bool {
+        let path = self.path.clone();
+        let objects = spawn_blocking(move || journal::read(&path)).await.map_err(io::Error::from).flatten();
+        receiver.begin();
+        let listed = objects.and_then(|all| Ok(all.values().flatten().try_for_each(|object| receiver.add(object))?));
+        if let Err(error) = &listed
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(file = %self.path.display(), %error, "cannot read saved objects; waiting for an API server");
+        }
+        listed.is_ok()
+    }
+
+    /// Writes changes until `stop`, and once more after it.
+    pub async fn keep_written(self: Arc<Self>, stop: Shutdown) {
+        loop {
+            stop.race(self.changed.notified()).await;
+            let (is_last, copy) = (stop.is_triggered(), self.clone());
+            if spawn_blocking(move || copy.write()).await.is_err() || is_last {
+                return;
+            }
+            stop.race(tokio::time::sleep(WRITE_PAUSE)).await;
+        }
+    }
+
+    /// Writes the changes, or keeps them for the next attempt.
+    fn write(&self) {
+        let changes = std::mem::take(&mut *self.unwritten.lock());
+        let written = match &changes {
+            Unwritten { is_whole: true, objects } => self.journal.lock().replace(objects),
+            Unwritten { objects, .. } if objects.is_empty() => Ok(()),
+            Unwritten { objects, .. } => self.journal.lock().append(objects),
+        };
+        let Err(error) = written else { return };
+        if should_log("saving objects") {
+            tracing::warn!(file = %self.path.display(), %error, "cannot save objects for a start without servers");
+        }
+        // Somebody removed the file. Only the next list can bring it back.
+        if error.kind() == io::ErrorKind::NotFound {
+            return;
+        }
+        let mut unwritten = self.unwritten.lock();
+        let later = std::mem::replace(&mut *unwritten, changes);
+        unwritten.add(later);
+        self.changed.notify_one();
+    }
+
+    fn note(&self, is_whole: bool, objects: Objects) {
+        self.unwritten.lock().add(Unwritten { is_whole, objects });
+        self.changed.notify_one();
+    }
+}
+
+struct Recording {
+    copy: Arc<SavedCopy>,
+    next: Receiver,
+    listed: Objects,
+    is_served: bool,
+}
+
+impl Receive for Recording {
+    fn begin(&mut self) {
+        self.listed.clear();
+        self.next.begin();
+    }
+
+    fn add(&mut self, object: &str) -> serde_json::Result<()> {
+        self.listed.insert(key(object)?, Some(object.replace('\n', " ")));
+        self.next.add(object)
+    }
+
+    fn finish(&mut self) {
+        self.is_served = true;
+        self.copy.note(true, std::mem::take(&mut self.listed));
+        self.next.finish();
+    }
+
+    fn upsert(&mut self, object: &str, revision: &mut String) -> serde_json::Result<()> {
+        self.copy.note(false, [(key(object)?, Some(object.to_owned()))].into());
+        self.next.upsert(object, revision)
+    }
+
+    fn delete(&mut self, object: &str, revision: &mut String) -> serde_json::Result<()> {
+        self.copy.note(false, [(key(object)?, None)].into());
+        self.next.delete(object, revision)
+    }
+
+    fn not_served(&mut self) {
+        if std::mem::take(&mut self.is_served) {
+            self.copy.note(true, Objects::new());
+        }
+        self.next.not_served();
+    }
+}
+
+fn key(object: &str) -> serde_json::Result<String> {
+    #[derive(Deserialize)]
+    struct Named {
+        metadata: Names,
+    }
+    #[derive(Deserialize)]
+    struct Names {
+        #[serde(default)]
+        namespace: String,
+        name: String,
+    }
+    let Names { namespace, name } = serde_json::from_str::<Named>(object)?.metadata;
+    let mut key = String::new();
+    percent_encode(&format!("{namespace}/{name}"), &mut key);
+    Ok(key)
+}
