@@ -12,6 +12,8 @@ use pki::JoinToken;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+/// The error of an agent that has neither a valid certificate nor a token.
+pub const TOKEN_NEEDED: &str = "a token is needed to join: give --token, --token-file or CORACLE_TOKEN; `coracle token create` on a server creates one";
 const USER_AGENT: &str = "coracle-join";
 /// How long to wait for a server that is starting, and the pause between attempts.
 const STARTING_LIMIT: Duration = Duration::from_secs(60);
@@ -29,7 +31,8 @@ pub struct ClusterClient {
     /// The certificate of the servers' authority, PEM.
     ca_pem: String,
     url: String,
-    token: JoinToken,
+    /// A machine that has joined needs none.
+    token: Option<JoinToken>,
 }
 
 impl ClusterClient {
@@ -59,14 +62,14 @@ impl ClusterClient {
                 "the token has no CA hash, so the server's identity is not verified; use a full token (K10…)"
             ),
         }
-        Ok(Self { servers, ca_pem, url: url.to_owned(), token })
+        Ok(Self { servers, ca_pem, url: url.to_owned(), token: Some(token) })
     }
 
     /// Connects to a cluster that this machine joined earlier, whose authority it knows.
-    pub fn known(url: &str, token: &str, servers_file: PathBuf, ca_pem: String) -> anyhow::Result<Self> {
+    pub fn known(url: &str, token: Option<&str>, servers_file: PathBuf, ca_pem: String) -> anyhow::Result<Self> {
         let address = server_address(url).map_err(|why| anyhow!("--server {url}: {why}"))?;
-        let token = JoinToken::parse(token).context("--token")?;
-        if !token.trusts(&ca_pem) {
+        let token = token.map(JoinToken::parse).transpose().context("--token")?;
+        if token.as_ref().is_some_and(|token| !token.trusts(&ca_pem)) {
             bail!(
                 "--token: it is for another cluster than the one that this machine belongs to; to join that one instead, \
                  remove the agent folder in --data-dir"
@@ -93,13 +96,22 @@ impl ClusterClient {
 
     /// A client that authenticates with the token.
     pub fn with_token(&self) -> anyhow::Result<Client> {
-        let client = self.connect(None)?.client_with_token(USER_AGENT, &self.token.secret);
+        let token = self.token.as_ref().context(TOKEN_NEEDED)?;
+        let client = self.connect(None)?.client_with_token(USER_AGENT, &token.secret);
         client.ok_or_else(|| anyhow!("--token: it has invalid characters"))
     }
 
     /// Reads what the server says about the cluster, see [`join_protocol::ClusterInfoResponse`].
     pub async fn cluster_info<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
-        let client = self.with_token()?;
+        self.cluster_info_as(None).await
+    }
+
+    /// The same with a node's certificate, if there is one, instead of the token.
+    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(&self, node: Option<&pki::Leaf>) -> anyhow::Result<T> {
+        let client = match node {
+            Some(leaf) => self.connect(Some(&pki::Identity::new(leaf)?))?.client(USER_AGENT),
+            None => self.with_token()?,
+        };
         let answer = retry_while_starting(&self.url, || raw::get(&client, CONFIG_PATH)).await;
         let text = answer.map_err(|error| self.explain(&error))?;
         serde_json::from_str(&text).with_context(|| format!("response of {CONFIG_PATH}"))

@@ -9,4 +9,4 @@ pub mod node;
 mod node_certificate;
 mod serving_certificate;
 
-pub use cluster_client::ClusterClient;
+pub use cluster_client::{ClusterClient, TOKEN_NEEDED};

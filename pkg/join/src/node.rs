@@ -15,7 +15,7 @@ use component_base::task::supervise;
 use join_protocol::ClusterInfo;
 use pki::{Identity, Leaf, Sans, SignerName};
 
-use crate::ClusterClient;
+use crate::cluster_client::{ClusterClient, TOKEN_NEEDED};
 use crate::node_certificate::NodeCertificate;
 use crate::serving_certificate;
 
@@ -53,6 +53,17 @@ impl ClusterFolder {
         self.0.join("servers.json")
     }
 
+    /// The certificate by which the servers know this node.
+    fn client_certificate(&self, node: &str) -> NodeCertificate {
+        NodeCertificate {
+            dir: self.0.clone(),
+            file: "client-kubelet",
+            signer: SignerName::KubeApiserverClientKubelet,
+            node: node.to_owned(),
+            sans: Sans::default(),
+        }
+    }
+
     /// The authority's certificate and the cluster info of the last start; both or nothing.
     fn load(&self) -> Option<(String, ClusterInfo)> {
         let ca_pem = std::fs::read_to_string(self.authority()).ok()?;
@@ -76,7 +87,8 @@ pub struct Agent<'a> {
     pub data_dir: &'a Path,
     /// URL of a server.
     pub server: &'a str,
-    pub token: &'a str,
+    /// Only needed while the node has no valid certificate.
+    pub token: Option<&'a str>,
     pub node_name: &'a str,
     /// Its own `--flannel-backend`, if it has one.
     pub flannel_backend: Option<&'a str>,
@@ -98,9 +110,14 @@ impl JoinedNode {
         let folder = ClusterFolder::create(agent.data_dir)?;
         let is_new = folder.load().is_none();
         let joined = async {
-            let (cluster, info) = find_cluster(agent, &folder).await?;
+            let certificate = folder.client_certificate(agent.node_name);
+            let leaf = certificate.load()?;
+            let (cluster, info) = find_cluster(agent, &folder, leaf.as_ref()).await?;
             info.check_backend(agent.flannel_backend).map_err(anyhow::Error::msg)?;
-            let (certificate, leaf) = client_certificate(&cluster, &folder, agent.node_name).await?;
+            let leaf = match leaf {
+                Some(leaf) => leaf,
+                None => request_with_token(&cluster, &certificate).await?,
+            };
             Ok((cluster, info, certificate, leaf))
         };
         let joined = joined.await.inspect_err(|_: &anyhow::Error| {
@@ -159,18 +176,26 @@ impl JoinedNode {
 }
 
 /// Finds the cluster and reads its info. If no server answers, the info of an earlier start is used.
-async fn find_cluster(agent: &Agent<'_>, folder: &ClusterFolder) -> anyhow::Result<(ClusterClient, ClusterInfo)> {
+async fn find_cluster(
+    agent: &Agent<'_>,
+    folder: &ClusterFolder,
+    leaf: Option<&Leaf>,
+) -> anyhow::Result<(ClusterClient, ClusterInfo)> {
     let Some((ca_pem, saved)) = folder.load() else {
-        let cluster = ClusterClient::find(agent.server, agent.token, Some(folder.servers())).await?;
-        let info = cluster_info(&cluster).await?;
+        let cluster =
+            ClusterClient::find(agent.server, agent.token.context(TOKEN_NEEDED)?, Some(folder.servers())).await?;
+        let info = cluster_info(&cluster, None).await?;
         pki::write_private(&folder.authority(), cluster.ca_pem().as_bytes())?;
         folder.save(&info)?;
         return Ok((cluster, info));
     };
     let cluster = ClusterClient::known(agent.server, agent.token, folder.servers(), ca_pem)?;
-    match tokio::time::timeout(SERVERS_TIMEOUT, cluster_info(&cluster)).await {
+    match tokio::time::timeout(SERVERS_TIMEOUT, cluster_info(&cluster, leaf)).await {
         Ok(Ok(info)) => {
-            folder.save(&info)?;
+            // A full disk must not keep the node from starting.
+            if let Err(error) = folder.save(&info) {
+                tracing::warn!(error = format!("{error:#}"), "cannot save the cluster info");
+            }
             return Ok((cluster, info));
         }
         Ok(Err(error)) => tracing::warn!(error = format!("{error:#}"), "starting with the saved cluster info"),
@@ -179,35 +204,19 @@ async fn find_cluster(agent: &Agent<'_>, folder: &ClusterFolder) -> anyhow::Resu
     Ok((cluster, saved))
 }
 
-async fn cluster_info(cluster: &ClusterClient) -> anyhow::Result<ClusterInfo> {
-    let info: ClusterInfo = cluster.cluster_info().await?;
+async fn cluster_info(cluster: &ClusterClient, leaf: Option<&Leaf>) -> anyhow::Result<ClusterInfo> {
+    let info: ClusterInfo = cluster.cluster_info_as(leaf).await?;
     let now = SystemClock.wall().as_secs();
     info.check_agent(component_base::version::KUBERNETES, now).map_err(anyhow::Error::msg)?;
     Ok(info)
 }
 
-/// The certificate by which the servers know this node: loaded from disk, or requested with the token.
-async fn client_certificate(
-    cluster: &ClusterClient,
-    folder: &ClusterFolder,
-    node: &str,
-) -> anyhow::Result<(NodeCertificate, Leaf)> {
-    let certificate = NodeCertificate {
-        dir: folder.0.clone(),
-        file: "client-kubelet",
-        signer: SignerName::KubeApiserverClientKubelet,
-        node: node.to_owned(),
-        sans: Sans::default(),
-    };
-    if let Some(leaf) = certificate.load()? {
-        return Ok((certificate, leaf));
-    }
+async fn request_with_token(cluster: &ClusterClient, certificate: &NodeCertificate) -> anyhow::Result<Leaf> {
     let requested = certificate.request(&cluster.with_token()?).await;
-    let leaf = requested.map_err(|error| match error.downcast_ref::<kube::Error>() {
+    requested.map_err(|error| match error.downcast_ref::<kube::Error>() {
         Some(cause) => cluster.explain(cause),
-        None => error.context(format!("joining as node {node:?}")),
-    })?;
-    Ok((certificate, leaf))
+        None => error.context(format!("joining as node {:?}", certificate.node)),
+    })
 }
 
 #[cfg(test)]

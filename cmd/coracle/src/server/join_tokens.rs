@@ -29,10 +29,12 @@ pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<
         let metadata = ObjectMeta { name: Some(join_token::SECRET.to_owned()), ..ObjectMeta::default() };
         let secret = Secret { metadata, data: Some(data), type_: Some("Opaque".to_owned()), ..Secret::default() };
         api.create(&PostParams::default(), &secret).await?;
-        return Ok(());
+        return context.save_token();
     };
     let data = known.data.get_or_insert_default();
-    if data.get(join_token::SERVER) != Some(&server) {
+    if data.get(join_token::SERVER) == Some(&server) {
+        context.save_token()?;
+    } else {
         if context.explicit_token {
             bail!(
                 "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`"

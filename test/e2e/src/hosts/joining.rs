@@ -108,7 +108,9 @@ fn state(server: &Host, k: &Kubectl) -> anyhow::Result<String> {
     let columns = "custom-columns=K:.kind,S:.metadata.namespace,N:.metadata.name,R:.metadata.resourceVersion";
     let kinds = "secrets,configmaps,serviceaccounts,endpointslices,certificatesigningrequests,clusterrolebindings";
     let objects = k.run(&format!("get {kinds} -A --no-headers -o {columns}"))?;
-    Ok(server.coracle("status")? + &k.run("get nodes -o name")? + &objects)
+    let status = eventually(LIMIT, || server.coracle("status"))?;
+    let members: String = status.lines().flat_map(|line| line.split_whitespace().take(3)).collect();
+    Ok(members + &k.run("get nodes -o name")? + &objects)
 }
 
 /// Joins with a clock an hour behind and an hour ahead, using a stand-in for the C library's clock.
@@ -188,7 +190,17 @@ fn rotation(hosts: &mut [Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
     ensure!(hosts[0].token()? == new && new != old, "the file has another token than was printed");
     refused(&hosts[2], &format!("agent -s {url} -t {old}"), &["--token", "does not know it"])?;
     hosts[2].launch(&format!("agent -s {url} -t {new}"))?;
-    wait_nodes(k, hosts, 3)
+    wait_nodes(k, hosts, 3)?;
+    hosts[0].terminate()?;
+    refused(&hosts[0], &format!("server -t {old}"), &["--token is not this cluster's token"])?;
+    ensure!(hosts[0].token()? == new, "the refused start changed the token file");
+    // Agents follow new settings with a deleted token, and with none.
+    hosts[0].launch("server --flannel-backend=host-gw")?;
+    k.until(LIMIT, "get --raw /readyz", |text| text == "ok")?;
+    hosts[1..].iter_mut().try_for_each(Host::terminate)?;
+    hosts[1].relaunch()?;
+    hosts[2].launch(&format!("agent -s {url}"))?;
+    k.until(LIMIT, "get nodes -o yaml", |text| text.matches("backend-type: host-gw").count() == 3).map(drop)
 }
 
 /// Servers leave and return, and the others notice.
