@@ -146,6 +146,6 @@ pub fn log_tail(lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-fn log_path() -> PathBuf {
+pub fn log_path() -> PathBuf {
     Path::new(&host::work_dir()).join("coracle.log")
 }

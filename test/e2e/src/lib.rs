@@ -10,6 +10,7 @@ pub mod families;
 pub mod host;
 pub mod hosts;
 pub mod http;
+pub mod refusals;
 mod scenarios;
 pub mod wire;
 
@@ -64,7 +65,9 @@ fn run() -> anyhow::Result<usize> {
     println!("cluster ready after {:.1} s", started.elapsed().as_secs_f64());
     let mut report = Report::default();
     for (name, scenario) in &chosen {
-        if !report.run(name, || scenario(&mut cluster)) {
+        let refused = || refusals::logged(&cluster::log_path()).into_iter();
+        let earlier = refused().len();
+        if !report.run(name, || scenario(&mut cluster).and_then(|()| refusals::check(name, refused().skip(earlier)))) {
             cluster.explain();
         }
     }
@@ -73,10 +76,11 @@ fn run() -> anyhow::Result<usize> {
 }
 
 /// Runs this process's scenario with several hosts.
-fn run_one(scenario: hosts::Scenario) -> anyhow::Result<usize> {
+fn run_one((name, scenario): (&str, hosts::Scenario)) -> anyhow::Result<usize> {
     host::end_with_parent();
     hosts::prepare()?;
     scenario()?;
+    refusals::check_hosts(name)?;
     Ok(0)
 }
 

@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use rustix::process::{Pid, Signal, kill_process};
 
 const ROOT: &str = "/sys/fs/cgroup";
 const PREFIX: &str = "coracle-e2e-";
@@ -89,17 +90,23 @@ impl Groups {
         command
     }
 
-    /// Kills all processes in the groups and below, and returns their number.
-    pub fn kill_all_but(&self, spared: u32) -> usize {
+    /// Returns the processes in the groups and below.
+    pub fn processes(&self) -> Vec<u32> {
         let mut pids = Vec::new();
         self.tops.iter().for_each(|top| collect(top, &mut pids));
         pids.sort_unstable();
         pids.dedup();
+        pids
+    }
+
+    /// Kills all processes in the groups and below, and returns their number.
+    pub fn kill_all_but(&self, spared: u32) -> usize {
+        let mut pids = self.processes();
         pids.retain(|pid| *pid != spared);
         self.tops.iter().for_each(|top| thaw(top));
-        for pid in &pids {
+        for pid in pids.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
             // The process may have ended already.
-            let _ = Command::new("kill").args(["-KILL", &pid.to_string()]).output();
+            let _ = kill_process(pid, Signal::KILL);
         }
         pids.len()
     }

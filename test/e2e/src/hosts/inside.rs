@@ -35,6 +35,8 @@ fn prepare() -> anyhow::Result<()> {
     fs::write("/proc/sys/kernel/hostname", std::env::var(NAME)?).context("setting the host name")?;
     mount_groups()?;
     shell("mount -t tmpfs tmpfs /run")?;
+    fs::write("/run/boot_id", fs::read("/proc/sys/kernel/random/uuid")?)?;
+    shell("mount --bind /run/boot_id /proc/sys/kernel/random/boot_id")?;
     for (part, place) in [("data", "/var/lib/coracle"), ("etc", "/etc/coracle")] {
         fs::create_dir_all(place)?;
         shell(&format!("mount --bind {dir}/{part} {place}"))?;

@@ -64,7 +64,7 @@ fn run_apart(name: &str, lane: usize) -> anyhow::Result<()> {
 }
 
 /// Returns the scenario that this process runs, if any.
-pub fn only() -> Option<Scenario> {
+pub fn only() -> Option<(&'static str, Scenario)> {
     let name = std::env::var(ONLY).ok()?;
-    ALL.iter().find(|(known, _)| *known == name).map(|(_, scenario)| *scenario)
+    ALL.iter().find(|(known, _)| *known == name).copied()
 }

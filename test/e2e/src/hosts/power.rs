@@ -1,0 +1,65 @@
+//! Switches hosts off and on. Only the disk and the addresses outlive that.
+
+use std::io::Read as _;
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use anyhow::{Context as _, ensure};
+
+use super::groups::Groups;
+use super::{GATEWAY, GATEWAY_V6, Host, SWITCH, inside};
+use crate::host;
+
+/// Starts a host's first process, and waits until it has set up the namespaces.
+pub(super) fn open_namespaces(name: &str, dir: &Path, groups: &Groups) -> anyhow::Result<Child> {
+    let mut holder = groups
+        .within(&["unshare", "--net", "--mount", "--uts", "--cgroup", "--propagation=private", "--"])
+        .arg(std::env::current_exe()?)
+        .env(inside::DIR, dir)
+        .env(inside::NAME, name)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .context("unshare")?;
+    let said = holder.stdout.take().map(|mut out| out.read_exact(&mut [0]));
+    ensure!(matches!(said, Some(Ok(()))), "the host {name} did not come up");
+    Ok(holder)
+}
+
+impl Host {
+    pub(super) fn connect(&self) -> anyhow::Result<()> {
+        let (pid, plug, mac) = (self.holder.id(), &self.plug, &self.mac);
+        host::shell(&format!("ip link add {plug} type veth peer name eth0 address {mac} netns {pid}"))?;
+        host::shell(&format!("ip link set {plug} master {SWITCH} up"))?;
+        self.run("ip link set eth0 up")?;
+        for address in &self.addresses {
+            let (length, gateway) = if address.contains(':') { (64, GATEWAY_V6) } else { (24, GATEWAY) };
+            self.run(&format!("ip addr add {address}/{length} dev eth0{}", host::without_detection(address)))?;
+            self.run(&format!("ip route add default via {gateway}"))?;
+        }
+        Ok(())
+    }
+
+    /// Cuts the power. The cable goes first, so that no other host learns of closed connections.
+    pub fn switch_off(&mut self) -> anyhow::Result<()> {
+        // The host may be off already.
+        let _ = host::shell(&format!("ip link delete {}", self.plug));
+        let ended = self.power_off();
+        self.holder.kill()?;
+        self.holder.wait()?;
+        self.groups.remove();
+        ended
+    }
+
+    /// Brings a host that was switched off back, with a new boot ID and without coracle.
+    pub fn boot(&mut self) -> anyhow::Result<()> {
+        self.groups = Groups::make(&self.name)?;
+        self.holder = open_namespaces(&self.name, &self.dir, &self.groups)?;
+        self.connect()
+    }
+
+    pub fn reboot(&mut self) -> anyhow::Result<()> {
+        self.switch_off()?;
+        self.boot()
+    }
+}
