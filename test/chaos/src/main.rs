@@ -1,9 +1,12 @@
 //! Real servers that fail while clients write, read and watch, and a check of everything that these clients saw.
 //!
 //! `histories` injects random, overlapping faults and checks the clients' observations. `kills` kills the leader
-//! repeatedly under load and measures the recovery. Start reading at [`history`] and [`kills`].
+//! repeatedly under load and measures the recovery. `clusters` breaks whole clusters with pods. Start reading at
+//! [`history`], [`kills`] and [`clusters`].
 
 mod caller;
+mod clusters;
+mod distance;
 mod faults;
 mod group;
 mod history;
@@ -12,6 +15,7 @@ mod lanes;
 mod plan;
 mod probes;
 mod registers;
+mod timings;
 mod views;
 mod watching;
 mod writers;
@@ -29,6 +33,10 @@ enum Options {
     Histories(HistoryOptions),
     /// Kill the leader repeatedly under steady writes
     Kills(KillOptions),
+    /// Elect and write on slow disks, over a long distance, or beside busy processes
+    Timings(timings::Options),
+    /// Break the machines of whole clusters with an application, and check that they heal by themselves
+    Clusters(clusters::Options),
 }
 
 #[derive(clap::Args, Clone)]
@@ -77,6 +85,9 @@ fn main() -> ExitCode {
     if let (Options::Histories(options), false) = (&options, lanes::is_one()) {
         return finish(lanes::run(options));
     }
+    if let (Options::Clusters(options), None) = (&options, clusters::own_seed()) {
+        return finish(Ok(clusters::run_all(options)));
+    }
     if !host::is_inside() {
         return host::enter();
     }
@@ -88,6 +99,8 @@ fn main() -> ExitCode {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(8).enable_all().build()?;
         match options {
             Options::Histories(options) => runtime.block_on(history::run(&options)),
+            Options::Clusters(options) => runtime.block_on(clusters::run_one(&options)),
+            Options::Timings(options) => runtime.block_on(timings::run(&options)),
             Options::Kills(options) => runtime.block_on(kills::run(&options)),
         }
     }))
