@@ -1,0 +1,177 @@
+//! Outages as the clients of an application see them. Each row has a new cluster with the default timings.
+
+mod clients;
+mod plot;
+
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use clap::ValueEnum;
+use e2e::hosts::application::{self, LOAD_BALANCER_IP, SERVERS, pod_processes};
+use e2e::hosts::{self, Host};
+use e2e::kubectl::eventually;
+use e2e::{cluster, host};
+use serde_json::Value;
+
+use self::clients::{Client, LEAD, PERIOD, Request, Survivors};
+use crate::report::Report;
+
+/// Longer than the grace period of a node.
+const OFF: Duration = Duration::from_secs(65);
+/// `RestartSec` of the systemd units.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
+const AFTERWARDS: Duration = Duration::from_secs(10);
+const LIMIT: Duration = Duration::from_secs(60);
+const AGENT: usize = SERVERS;
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// Measure only these rows
+    #[arg(long, value_name = "ROW", value_delimiter = ',')]
+    rows: Vec<Outage>,
+    /// The binary from which the rolling upgrade starts; by default the measured one
+    #[arg(long, value_name = "FILE")]
+    upgrade_from: Option<PathBuf>,
+    /// File for the rows, as JSON. The plot gets the same name with .svg
+    #[arg(long, default_value = "build/bench-outage.json")]
+    pub output: PathBuf,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Outage {
+    MachineOff,
+    MachineOffUnchecked,
+    LeaderOff,
+    AgentCrash,
+    RollingUpgrade,
+    LostMajority,
+}
+
+impl Outage {
+    fn title(self) -> &'static str {
+        match self {
+            Self::MachineOff => "Machine off",
+            Self::MachineOffUnchecked => "Machine off, with --disable peer-checks",
+            Self::LeaderOff => "Leader off",
+            Self::AgentCrash => "Agent crash",
+            Self::RollingUpgrade => "Rolling upgrade",
+            Self::LostMajority => "Lost majority",
+        }
+    }
+
+    /// The machines that lose power.
+    fn victims(self, hosts: &[Host]) -> anyhow::Result<Vec<usize>> {
+        Ok(match self {
+            Self::MachineOff | Self::MachineOffUnchecked => vec![AGENT],
+            Self::AgentCrash | Self::RollingUpgrade => Vec::new(),
+            Self::LeaderOff => vec![leader(hosts)?],
+            Self::LostMajority => {
+                let (leader, holder) = (leader(hosts)?, load_balancer(hosts)?);
+                vec![leader, if holder == leader { (leader + 1) % SERVERS } else { holder }]
+            }
+        })
+    }
+}
+
+pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
+    hosts::prepare()?;
+    let mut plotted = Vec::new();
+    for &outage in if options.rows.is_empty() { Outage::value_variants() } else { &options.rows } {
+        let mut hosts = application::hosts()?;
+        let requests = measure(outage, &mut hosts, options).inspect_err(|_| hosts::explain(&hosts));
+        let requests = requests.context(outage.title())?;
+        summarize(outage, &requests, report);
+        if matches!(outage, Outage::MachineOff | Outage::MachineOffUnchecked) {
+            plotted.push((outage.title(), requests));
+            std::fs::write(options.output.with_extension("svg"), plot::svg(&plotted))?;
+        }
+    }
+    Ok(())
+}
+
+fn measure(outage: Outage, hosts: &mut [Host], options: &Options) -> anyhow::Result<Vec<Request>> {
+    for host in hosts.iter_mut() {
+        match (outage, &options.upgrade_from) {
+            (Outage::RollingUpgrade, Some(earlier)) => host.program = std::path::absolute(earlier)?,
+            (Outage::MachineOffUnchecked, _) => {
+                std::fs::write(host.kubeconfig().with_file_name("config.yaml"), "disable: [peer-checks]")?;
+            }
+            _ => {}
+        }
+    }
+    application::start(hosts, "")?;
+    let serves = |host| pod_processes(host).iter().any(|process| process.pod.starts_with("web-"));
+    ensure!(hosts.iter().all(serves), "a machine has no pod of the Deployment");
+    let victims = outage.victims(hosts)?;
+    let alive = |count| (0..count).filter(|number| !victims.contains(number)).map(|number| &hosts[number]);
+    let survivors = Survivors {
+        pods: alive(hosts.len()).flat_map(pod_processes).map(|process| process.proc_dir).collect(),
+        server_ips: alive(SERVERS).map(|server| server.address.clone()).collect(),
+    };
+    survivors.during(|| match outage {
+        Outage::AgentCrash => keeping_pods(hosts, crash),
+        Outage::RollingUpgrade => keeping_pods(hosts, upgrade),
+        _ => victims.iter().try_for_each(|victim| hosts[*victim].switch_off()).map(|()| sleep(OFF)),
+    })
+}
+
+/// Reports the time from the first failed request of each client to its last.
+fn summarize(outage: Outage, requests: &[Request], report: &mut Report) {
+    for (client, name) in Client::ALL {
+        let sent = requests.iter().filter(|request| request.client == client);
+        let failed: Vec<_> = sent.clone().filter_map(|request| Some((request.sent, request.error.as_ref()?))).collect();
+        let mut span = Duration::ZERO;
+        if let Some(((first, _), (last, error))) = failed.first().zip(failed.last()) {
+            span = *last - *first + PERIOD;
+            eprintln!("    last failure at {:.1} s: {error:#}", last.as_secs_f64() - LEAD.as_secs_f64());
+        }
+        report.add(outage.title(), name, span.as_secs_f64(), "s", format!("({} of {})", failed.len(), sent.count()));
+    }
+}
+
+fn leader(hosts: &[Host]) -> anyhow::Result<usize> {
+    let servers: Value = serde_json::from_str(&hosts[0].kubectl()?.run("get --raw /v1-coracle/servers")?)?;
+    let leader = servers["members"].as_array().into_iter().flatten().find(|member| member["leader"] == true);
+    leader.and_then(|leader| hosts.iter().position(|host| leader["name"] == host.name)).context("no server leads")
+}
+
+/// The machine that answers for the load balancer's address.
+fn load_balancer(hosts: &[Host]) -> anyhow::Result<usize> {
+    let neighbour = host::shell(&format!("ip neighbour show {LOAD_BALANCER_IP}"))?;
+    hosts.iter().position(|host| neighbour.contains(&host.mac)).context("no machine has the load balancer's address")
+}
+
+/// Fails if `restart` ends or starts a process of the application.
+fn keeping_pods(hosts: &mut [Host], restart: fn(&mut [Host]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let before: Vec<_> = hosts.iter().flat_map(pod_processes).collect();
+    restart(hosts)?;
+    sleep(AFTERWARDS);
+    let after: Vec<_> = hosts.iter().flat_map(pod_processes).collect();
+    ensure!(before == after, "pods were restarted: {before:?} became {after:?}");
+    eprintln!("    all {} pods kept their processes", after.len());
+    hosts.iter_mut().try_for_each(Host::check_alive)
+}
+
+fn crash(hosts: &mut [Host]) -> anyhow::Result<()> {
+    hosts[AGENT].kill()?;
+    sleep(RESTART_DELAY);
+    hosts[AGENT].relaunch()
+}
+
+/// Follows the manual. After each machine, every server must accept a write and reach the new kubelet.
+fn upgrade(hosts: &mut [Host]) -> anyhow::Result<()> {
+    for number in 0..hosts.len() {
+        hosts[number].terminate()?;
+        hosts[number].program = cluster::binary();
+        hosts[number].relaunch()?;
+        eventually(LIMIT, || hosts[number.min(SERVERS - 1)].coracle("status"))?;
+        for server in &hosts[..SERVERS] {
+            let (k, node) = (server.kubectl()?, &hosts[number].name);
+            eventually(LIMIT, || k.run(&format!("get --raw /api/v1/nodes/{node}/proxy/healthz")))?;
+            k.run(&format!("create configmap {}-after-{node}", server.name))?;
+        }
+    }
+    Ok(())
+}
