@@ -5,7 +5,10 @@ use std::path::Path;
 use anyhow::ensure;
 
 /// Refusals that scenarios provoke: the scenario's name, and a part of the warning.
-const EXPECTED: &[(&str, &str)] = &[];
+const EXPECTED: &[(&str, &str)] = &[
+    // A node that boots starts its last known pods, and asks for their tokens. The test has deleted these pods.
+    ("clusters", "cannot create resource \\\"serviceaccounts/token\\\""),
+];
 
 /// Returns the warnings about refused writes in a log.
 pub fn logged(log: &Path) -> Vec<String> {
