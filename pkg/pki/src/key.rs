@@ -66,6 +66,8 @@ pub(crate) const EC_P256_ALGORITHM: &[u8] = &[
 ];
 const RSA_ALGORITHM: &[u8] =
     &[0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
+/// prime256v1 as field 0 of a SEC1 key.
+const SEC1_CURVE: &[u8] = &[0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 
 impl KeyPair {
     /// Creates an ECDSA P-256 key.
@@ -114,6 +116,19 @@ impl KeyPair {
     /// The key as PKCS#8 PEM.
     pub fn to_pem(&self) -> String {
         to_pem("PRIVATE KEY", &self.0.pkcs8)
+    }
+
+    /// The key as PEM for clients. Java's fabric8 takes every PKCS#8 key for RSA, so a P-256 key has the form of SEC1.
+    pub fn to_client_pem(&self) -> String {
+        /// Version 1, and the header of the 32 secret bytes.
+        const START: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
+        /// The header of the public key: a BIT STRING in field 1.
+        const PUBLIC: &[u8] = &[0xa1, 0x44, 0x03, 0x42, 0x00];
+        let secret = self.0.pkcs8.windows(START.len() + 32).find(|window| window.starts_with(START));
+        match secret.filter(|_| self.algorithm() == Algorithm::Es256) {
+            Some(secret) => to_pem("EC PRIVATE KEY", &der_sequence(&[secret, SEC1_CURVE, PUBLIC, self.public_key()])),
+            None => self.to_pem(),
+        }
     }
 
     /// The key for rustls.
@@ -203,10 +218,9 @@ fn pkcs8_of_rsa(pkcs1: &[u8]) -> Vec<u8> {
 /// Converts a SEC1 key to PKCS#8. `openssl ecparam -genkey` also writes the curve inside the key, where PKCS#8 does not
 /// allow it.
 fn pkcs8_of_ec(sec1: &[u8]) -> Vec<u8> {
-    const CURVE: &[u8] = &[0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
-    let inner = match sec1.windows(CURVE.len()).position(|window| window == CURVE) {
+    let inner = match sec1.windows(SEC1_CURVE.len()).position(|window| window == SEC1_CURVE) {
         // The header of a P-256 key has two bytes, as its contents are shorter than 128.
-        Some(at) if sec1.len() > 2 && sec1[1] < 0x80 => der_sequence(&[&sec1[2..at], &sec1[at + CURVE.len()..]]),
+        Some(at) if sec1.len() > 2 && sec1[1] < 0x80 => der_sequence(&[&sec1[2..at], &sec1[at + SEC1_CURVE.len()..]]),
         _ => sec1.to_vec(),
     };
     pkcs8(EC_P256_ALGORITHM, &inner)
@@ -241,5 +255,6 @@ mod tests {
         let ec = KeyPair::from_pem(include_bytes!("../testdata/ec-sec1.key")).unwrap();
         assert_eq!(ec.algorithm(), Algorithm::Es256);
         assert_eq!(KeyPair::from_pem(ec.to_pem().as_bytes()).unwrap().spki(), ec.spki());
+        assert_eq!(ec.to_client_pem(), include_str!("../testdata/ec-sec1.key"), "as openssl writes it");
     }
 }

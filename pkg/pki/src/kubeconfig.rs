@@ -30,7 +30,7 @@ impl std::fmt::Display for Kubeconfig<'_> {
             UserAuth::Certificate(leaf) => format!(
                 "    client-certificate-data: {}\n    client-key-data: {}\n",
                 STANDARD.encode(leaf.cert_pem()),
-                STANDARD.encode(leaf.key_pem())
+                STANDARD.encode(leaf.key.to_client_pem())
             ),
             UserAuth::Token(token) => format!("    token: {}\n", quoted(token)),
         };

@@ -308,7 +308,7 @@ fn part(call: &Call<'_>, name: &str) -> ApiResult<SubresourceUpdate> {
 /// If the client sent a resourceVersion, it must be the current one.
 fn check_version(call: &Call<'_>, new: &Value, old: &Value) -> ApiResult<()> {
     let version = new.resource_version();
-    if version.is_empty() {
+    if matches!(version, "" | "0") {
         if call.resource.strategy.allows_unconditional_update() {
             return Ok(());
         }

@@ -94,6 +94,7 @@ impl JsonPatch {
             if is_missing(operation, &patched) {
                 continue;
             }
+            make_replaceable(operation, &mut patched);
             // One operation at a time, on our own copy of the tree: the library panics when it cannot undo an
             // operation.
             json_patch::patch_unsafe(&mut patched, std::slice::from_ref(operation)).map_err(|_| unprocessable())?;
@@ -110,6 +111,16 @@ fn is_missing(operation: &PatchOperation, object: &Value) -> bool {
     let Some((parent, _)) = test.path.split_back() else { return false };
     let parent = object.pointer(parent.as_str());
     test.value.is_null() && parent.is_some_and(Value::is_object) && object.pointer(test.path.as_str()).is_none()
+}
+
+/// Go's library lets `replace` set a member that the object lacks, and clients rely on that.
+fn make_replaceable(operation: &PatchOperation, object: &mut Value) {
+    if let PatchOperation::Replace(replace) = operation
+        && let Some((parent, member)) = replace.path.split_back()
+        && let Some(Value::Object(parent)) = object.pointer_mut(parent.as_str())
+    {
+        parent.entry(member.decoded()).or_insert(Value::Null);
+    }
 }
 
 /// Approximate size of a value in JSON.
@@ -166,7 +177,9 @@ mod tests {
             (json!({"a": 1}), json!([{"op": "remove", "path": "/a"}]), Some(json!({}))),
             (json!({"a": 1}), json!([{"op": "remove", "path": "/b"}]), None),
             (json!({"a": 1}), json!([{"op": "replace", "path": "/a", "value": null}]), Some(json!({"a": null}))),
-            (json!({"a": 1}), json!([{"op": "replace", "path": "/b", "value": 1}]), None),
+            (json!({"a": 1}), json!([{"op": "replace", "path": "/b", "value": 1}]), Some(json!({"a": 1, "b": 1}))),
+            (json!({"a": 1}), json!([{"op": "replace", "path": "/b/c", "value": 1}]), None),
+            (json!({"a": []}), json!([{"op": "replace", "path": "/a/0", "value": 1}]), None),
             (json!({"a": [1]}), json!([{"op": "add", "path": "/a/-", "value": 2}]), Some(json!({"a": [1, 2]}))),
             (json!({"a": [1]}), json!([{"op": "add", "path": "/a/0", "value": 0}]), Some(json!({"a": [0, 1]}))),
             (json!({"a": [1]}), json!([{"op": "add", "path": "/a/7", "value": 0}]), None),

@@ -55,9 +55,14 @@ fn default(set: &mut Object) {
     spec.default_value("replicas", || 1.into());
     spec.default_value("revisionHistoryLimit", || 10.into());
     let strategy = spec.sub_or_new("updateStrategy");
-    strategy.default_text("type", "RollingUpdate");
-    if strategy.text("type") == "RollingUpdate" {
-        let rolling = strategy.sub_or_new("rollingUpdate");
+    // A manifest that names the type gets no `rollingUpdate`, which would block a later change to OnDelete.
+    if strategy.text("type").is_empty() {
+        strategy.default_text("type", "RollingUpdate");
+        strategy.sub_or_new("rollingUpdate");
+    }
+    if strategy.text("type") == "RollingUpdate"
+        && let Some(rolling) = strategy.sub("rollingUpdate")
+    {
         rolling.default_value("partition", || 0.into());
         rolling.default_value("maxUnavailable", || 1.into());
     }

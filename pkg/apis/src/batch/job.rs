@@ -40,15 +40,20 @@ pub const ROW: Row = Row {
 };
 
 fn default(job: &mut Object) {
+    default_labels(job);
+    if let Some(spec) = spec_mut(job) {
+        default_spec(spec);
+    }
+}
+
+/// A job without labels gets those of its pods.
+fn default_labels(job: &mut Object) {
     let labels = job.field("spec").field("template").field("metadata").field("labels").clone();
     if labels.as_object().is_some_and(|l| !l.is_empty()) {
         let metadata = job.metadata_mut();
         if metadata.get("labels").and_then(Value::as_object).is_none_or(Map::is_empty) {
             metadata.insert("labels".to_owned(), labels);
         }
-    }
-    if let Some(spec) = spec_mut(job) {
-        default_spec(spec);
     }
 }
 
@@ -93,6 +98,7 @@ fn prepare_for_create(job: &mut Object) {
         // A label set by the user stays, and validation reports it if it is different.
         labels.entry(key).or_insert_with(|| value.as_str().into());
     }
+    default_labels(job);
 }
 
 fn validate(job: &Object) -> ErrorList {

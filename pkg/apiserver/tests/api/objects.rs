@@ -31,6 +31,8 @@ async fn an_object_is_created_read_updated_and_deleted() {
 
     // The same update again changes nothing, not even the revision.
     assert_eq!(api.put(&path, &updated).await.expect(200), updated);
+    changed["metadata"]["resourceVersion"] = "0".into();
+    assert_eq!(api.put(&path, &changed).await.expect(200), updated, "the version 0 sets no condition");
 
     let status = api.delete(&path).await.expect(200);
     assert_eq!(status["status"], "Success");

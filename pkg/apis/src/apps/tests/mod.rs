@@ -153,6 +153,14 @@ fn stateful_sets() {
 }
 
 #[test]
+fn stateful_set_that_names_its_strategy_can_change_to_on_delete() {
+    let sets = row("apps", "statefulsets");
+    let got = defaulted(sets, object(json!({ "updateStrategy": { "type": "RollingUpdate" }, "serviceName": "web" })));
+    assert_eq!(got["spec"]["updateStrategy"], json!({ "type": "RollingUpdate" }));
+    assert_eq!(update_errors(sets, got, |o| o["spec"]["updateStrategy"]["type"] = json!("OnDelete")), [""; 0]);
+}
+
+#[test]
 fn replica_sets_are_always_counted() {
     let sets = row("apps", "replicasets");
     let got = created(sets, object(json!({})));

@@ -41,6 +41,7 @@ fn job_defaults() {
         "controller-uid": "u", "job-name": "sum",
     });
     assert_eq!(spec["template"]["metadata"]["labels"], labels);
+    assert_eq!(got["metadata"]["labels"], labels, "a job without labels gets those of its pods");
     assert_eq!(texts(&(row("batch", "jobs").strategy.validate)(&got)), [""; 0]);
     let got = defaulted(row("batch", "jobs"), job(json!({ "parallelism": 3 })));
     assert_eq!(got["spec"].get("completions"), None, "a work queue has no number of completions");

@@ -11,6 +11,9 @@ pub fn default(pod: &mut Object) {
     let Some(spec) = spec_mut(pod) else { return };
     default_pod_spec(spec);
     spec.default_value("enableServiceLinks", || true.into());
+    if spec.int("terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0) {
+        spec.insert("terminationGracePeriodSeconds".to_owned(), 1.into());
+    }
     let host_network = spec.flag("hostNetwork");
     for list in ["containers", "initContainers"] {
         spec.each(list, |container| {

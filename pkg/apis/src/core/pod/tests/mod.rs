@@ -45,6 +45,13 @@ fn defaults_of_a_plain_pod() {
 }
 
 #[test]
+fn negative_grace_period_becomes_one_second() {
+    let mut pod = simple();
+    pod["spec"]["terminationGracePeriodSeconds"] = json!(-5);
+    assert_eq!(defaulted(row("", "pods"), pod)["spec"]["terminationGracePeriodSeconds"], 1);
+}
+
+#[test]
 fn defaults_inside_containers_and_volumes() {
     let spec = json!({
         "hostNetwork": true,
