@@ -73,6 +73,13 @@ impl Proxy {
     }
 
     pub async fn handle(&self, request: Request<Incoming>, origin: &Origin) -> Response<ResponseBody> {
+        // hyper leaves the body out by itself only for HTTP/1.
+        let is_head = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+        let response = self.respond(request, origin).await;
+        if is_head { response.map(|_| ResponseBody::default()) } else { response }
+    }
+
+    async fn respond(&self, request: Request<Incoming>, origin: &Origin) -> Response<ResponseBody> {
         let started = Instant::now();
         let kind = request.headers().get(CONTENT_TYPE);
         let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
