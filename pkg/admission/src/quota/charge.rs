@@ -15,7 +15,7 @@ use apimachinery::{ApiError, ApiResult, GroupResource};
 use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::scopes::matches;
+use super::scopes::{is_terminating, matches};
 use super::usage::{counts, missing_constraints, resources_of, usage, used_by};
 use crate::resources::{Amounts, add, amounts, mask, shown, subtract, to_value};
 use crate::{Attributes, Operation, Reader};
@@ -56,7 +56,7 @@ impl ResourceQuota {
 
     /// Adds the usage of the write to every matching quota, or refuses it. Writes nothing.
     pub async fn charge(&self, a: &Attributes<'_>, new: &Value, old: Option<&Value>) -> ApiResult<Charge> {
-        if !is_counted(a) || self.reader.list(&self.quotas, a.namespace).is_empty() {
+        if !is_counted(a, new, old) || self.reader.list(&self.quotas, a.namespace).is_empty() {
             return Ok(Charge::default());
         }
         let lock = &self.locks[self.hasher.hash_one(a.namespace) as usize % LOCKS];
@@ -151,13 +151,15 @@ impl ResourceQuota {
 }
 
 /// Counts creations of all namespaced kinds, and updates only of kinds whose usage can change.
-fn is_counted(a: &Attributes<'_>) -> bool {
+fn is_counted(a: &Attributes<'_>, new: &Value, old: Option<&Value>) -> bool {
     if a.namespace.is_empty() || (a.group.is_empty() && a.resource == "namespaces") {
         return false;
     }
     let core = |resource: &str| a.group.is_empty() && a.resource == resource;
     match (a.operation, a.subresource) {
         (Operation::Create, "") => true,
+        // A deadline moves a pod into the scope Terminating.
+        (Operation::Update, "") if core("pods") => old.is_some_and(|old| is_terminating(old) != is_terminating(new)),
         (Operation::Update, "") => core("services") || core("persistentvolumeclaims"),
         (Operation::Update, "resize") => core("pods"),
         _ => false,

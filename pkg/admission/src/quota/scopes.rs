@@ -6,6 +6,13 @@ use serde_json::{Value, json};
 use super::usage::counts;
 use crate::resources::amounts;
 
+/// Where a claim names VolumeAttributesClasses.
+const ATTRIBUTES_CLASSES: [&str; 3] = [
+    "spec/volumeAttributesClassName",
+    "status/currentVolumeAttributesClassName",
+    "status/modifyVolumeStatus/targetVolumeAttributesClassName",
+];
+
 /// Returns true if `quota` counts the object, by its observed limits and its scopes.
 pub fn matches(quota: &Value, group: &str, resource: &str, object: &Value) -> bool {
     let hard = amounts(quota.at("status/hard"));
@@ -33,7 +40,10 @@ fn in_scope(selector: &Value, group: &str, resource: &str, object: &Value) -> bo
             _ => false,
         },
         ("", "persistentvolumeclaims") if scope == "VolumeAttributesClass" => {
-            selects(selector, object.str_at("spec/volumeAttributesClassName"))
+            // While a volume is being modified, it counts for both classes.
+            let names = ATTRIBUTES_CLASSES.map(|path| object.str_at(path));
+            let is_absent = names.iter().all(|name| name.is_empty());
+            names.iter().any(|name| (is_absent || !name.is_empty()) && selects(selector, name))
         }
         _ => false,
     }
@@ -51,7 +61,7 @@ fn selects(selector: &Value, value: &str) -> bool {
     }
 }
 
-fn is_terminating(pod: &Value) -> bool {
+pub fn is_terminating(pod: &Value) -> bool {
     pod.i64_at("spec/activeDeadlineSeconds").is_some_and(|seconds| seconds >= 0)
 }
 
@@ -114,5 +124,14 @@ mod tests {
             assert_eq!(got, pods, "{quota}");
         }
         assert!(!matches(&quota(json!({})), "", "secrets", &plain), "counts no secrets");
+    }
+
+    #[test]
+    fn a_claim_counts_for_its_old_and_its_new_attributes_class() {
+        let claim = json!({"spec": {"volumeAttributesClassName": "new"}, "status": {"currentVolumeAttributesClassName": "old"}});
+        for (class, counts) in [("old", true), ("new", true), ("other", false)] {
+            let selector = json!({"scopeName": "VolumeAttributesClass", "operator": "In", "values": [class]});
+            assert_eq!(in_scope(&selector, "", "persistentvolumeclaims", &claim), counts, "{class}");
+        }
     }
 }

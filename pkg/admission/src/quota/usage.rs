@@ -21,6 +21,11 @@ const ALIASED: &[&str] = &[
 /// Quotas for these resources require every container to specify them.
 const OBLIGING: &[&str] = &["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 const CLASS_MARK: &str = ".storageclass.storage.k8s.io/";
+/// Follows the name of a DeviceClass.
+const DEVICES_MARK: &str = ".deviceclass.resource.k8s.io/devices";
+const RESOURCE_CLAIMS: (&str, &str) = ("resource.k8s.io", "resourceclaims");
+/// A request for all matching devices counts as the most that a claim can get.
+const DEVICES_MAX: i64 = 32;
 
 fn one() -> Quantity {
     Quantity::new(1, Format::DecimalSi)
@@ -37,7 +42,7 @@ pub fn counts(quota_resource: &str, group: &str, resource: &str) -> bool {
         return true;
     }
     if !group.is_empty() {
-        return false;
+        return (group, resource) == RESOURCE_CLAIMS && quota_resource.ends_with(DEVICES_MARK);
     }
     match resource {
         "pods" => is_pod_resource(quota_resource),
@@ -75,6 +80,9 @@ pub fn resources_of(quota_resource: &str) -> Option<(String, String)> {
         let (resource, group) = counted.split_once('.').unwrap_or((counted, ""));
         return Some((group.to_owned(), resource.to_owned()));
     }
+    if quota_resource.ends_with(DEVICES_MARK) {
+        return Some((RESOURCE_CLAIMS.0.to_owned(), RESOURCE_CLAIMS.1.to_owned()));
+    }
     let found = ALIASED.iter().find(|resource| counts(quota_resource, "", resource))?;
     Some((String::new(), (*found).to_owned()))
 }
@@ -82,6 +90,9 @@ pub fn resources_of(quota_resource: &str) -> Option<(String, String)> {
 /// The usage of an object. `now` is in Unix seconds: a pod past its grace period only counts as an object.
 pub fn usage(group: &str, resource: &str, object: &Value, now: i64) -> Amounts {
     let mut used = Amounts::from([(count_name(group, resource), one())]);
+    if (group, resource) == RESOURCE_CLAIMS {
+        add_devices(&mut used, object);
+    }
     if !group.is_empty() {
         return used;
     }
@@ -161,6 +172,22 @@ fn add_claim(used: &mut Amounts, claim: &Value) {
     }
 }
 
+/// Only one of a request's alternatives is chosen, so the largest counts for each class.
+fn add_devices(used: &mut Amounts, claim: &Value) {
+    for request in claim.array_at("spec/devices/requests") {
+        let mut largest: BTreeMap<&str, i64> = BTreeMap::new();
+        for wanted in request.get("exactly").into_iter().chain(request.array_at("firstAvailable")) {
+            let is_all = wanted.str_at("allocationMode") == "All";
+            let count = if is_all { DEVICES_MAX } else { wanted.i64_at("count").unwrap_or(1) };
+            let most = largest.entry(wanted.str_at("deviceClassName")).or_default();
+            *most = count.max(*most);
+        }
+        for (class, count) in largest {
+            *used.entry(format!("{class}{DEVICES_MARK}")).or_default() += Quantity::new(count, Format::DecimalSi);
+        }
+    }
+}
+
 /// The total usage of `objects` for the `hard` resources of a quota, with zero for unused ones.
 pub fn used_by<'a>(
     group: &str,
@@ -232,6 +259,13 @@ mod tests {
             ("apps", "deployments", &json!({}), "count/deployments.apps=1"),
             ("", "endpoints", &json!({}), "count/endpoints=1"),
             (
+                "resource.k8s.io",
+                "resourceclaims",
+                &json!({"spec": {"devices": {"requests": [{"exactly": {"deviceClassName": "gpu", "count": 5}}, {"firstAvailable": [
+                    {"deviceClassName": "gpu", "count": 2}, {"deviceClassName": "gpu"}, {"deviceClassName": "nic", "allocationMode": "All"}]}]}}}),
+                "count/resourceclaims.resource.k8s.io=1,gpu.deviceclass.resource.k8s.io/devices=7,nic.deviceclass.resource.k8s.io/devices=32",
+            ),
+            (
                 "",
                 "services",
                 &json!({"spec": {"type": "ClusterIP", "ports": [{}]}}),
@@ -275,6 +309,7 @@ mod tests {
             ("services.nodeports", Some(("", "services"))),
             ("gold.storageclass.storage.k8s.io/requests.storage", Some(("", "persistentvolumeclaims"))),
             ("limits.example.com/gpu", None),
+            ("gpu.deviceclass.resource.k8s.io/devices", Some(("resource.k8s.io", "resourceclaims"))),
             ("widgets", None),
         ] {
             let want = want.map(|(g, r)| (g.to_owned(), r.to_owned()));
