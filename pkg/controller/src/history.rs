@@ -20,9 +20,10 @@ use crate::template;
 /// Label of pods with the hash of their revision.
 pub const HASH_LABEL: &str = "controller-revision-hash";
 
-/// A template as the patch that restores it, which is the form that kubectl reads and applies.
+/// A template as the patch that restores it, which is the form that kubectl reads and applies. Go programs
+/// compare it with the template byte for byte, so empty objects stay.
 pub fn data(pod_template: &PodTemplateSpec) -> Value {
-    let mut spec = template::canonical(pod_template);
+    let mut spec = json!(pod_template);
     spec["$patch"] = "replace".into();
     json!({ "spec": { "template": spec } })
 }
@@ -142,7 +143,7 @@ mod tests {
     #[test]
     fn a_revision_gives_its_template_back() {
         let pod_template: PodTemplateSpec = serde_json::from_value(json!({
-            "metadata": { "labels": { "a": "b" } }, "spec": { "containers": [{ "name": "c", "image": "i" }] }
+            "metadata": { "labels": { "a": "b" } }, "spec": { "containers": [{ "name": "c", "image": "i", "resources": {} }] }
         }))
         .unwrap();
         let data = data(&pod_template);

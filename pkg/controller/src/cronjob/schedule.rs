@@ -140,12 +140,14 @@ fn range(text: &str, low: u8, high: u8, names: &[&str], first_name: u8) -> Resul
         let named = named.and_then(|i| u8::try_from(i).ok()).map(|i| i + first_name);
         named.or_else(|| text.parse().ok()).ok_or_else(|| format!("failed to parse int from {text}"))
     };
+    // The week ends on Saturday, although 7 may name Sunday.
+    let end = if high == 7 { 6 } else { high };
     let (first, last) = match span {
-        "*" | "?" => (low, if high == 7 { 6 } else { high }),
+        "*" | "?" => (low, end),
         span => match span.split_once('-') {
             Some((first, last)) => (number(first)?, number(last)?),
             // `5/15` means from 5 on.
-            None if step.is_some() => (number(span)?, high),
+            None if step.is_some() => (number(span)?, end),
             None => (number(span)?, number(span)?),
         },
     };
@@ -192,6 +194,7 @@ mod tests {
             ("5,,7 */300 * * *", "2026-01-01T00:05:00Z", "2026-01-01T00:07:00Z"),
             ("@every 10ms", "2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z"),
             ("0 0 * * 7", "2026-01-01T00:00:00Z", "2026-01-04T00:00:00Z"),
+            ("0 0 * * 1/2", "2026-01-02T12:00:00Z", "2026-01-05T00:00:00Z"),
             ("@hourly", "2026-01-01T00:00:00Z", "2026-01-01T01:00:00Z"),
             ("@every 90s", "2026-01-01T00:00:00Z", "2026-01-01T00:01:30Z"),
             ("59 23 31 dec ?", "2026-12-31T23:59:00Z", "2027-12-31T23:59:00Z"),
