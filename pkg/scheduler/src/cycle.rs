@@ -259,11 +259,7 @@ fn leaves_room(pod: &Pod, index: NodeIndex, filters: &Filters, cluster: &Cluster
         return Ok(());
     }
     let Some(info) = cluster.node(index) else { return Ok(()) };
-    let others = cluster
-        .nominated
-        .on(&info.name)
-        .filter(|other| other.spec.priority >= pod.spec.priority && other.metadata.uid != pod.metadata.uid);
-    let others: Vec<Arc<Pod>> = others.cloned().collect();
+    let others: Vec<Arc<Pod>> = cluster.nominated.ahead_of(pod, &info.name).cloned().collect();
     if others.is_empty() {
         return Ok(());
     }

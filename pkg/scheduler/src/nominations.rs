@@ -50,6 +50,11 @@ impl Nominations {
         self.pods.get(node).into_iter().flatten().map(|(_, pod)| pod)
     }
 
+    /// The other pods that wait for this node and are at least as important as `pod`.
+    pub fn ahead_of<'a>(&'a self, pod: &'a Pod, node: &str) -> impl Iterator<Item = &'a Arc<Pod>> {
+        self.on(node).filter(|other| other.spec.priority >= pod.spec.priority && other.metadata.uid != pod.metadata.uid)
+    }
+
     pub fn all(&self) -> impl Iterator<Item = &Arc<Pod>> {
         self.pods.values().flatten().map(|(_, pod)| pod)
     }

@@ -9,6 +9,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use crate::cluster::{Cluster, NodeIndex, NodeInfo};
 use crate::cycle::{Filters, FitError, Scheduler, tally};
+use crate::nominations::Nominations;
 use crate::selector;
 use crate::types::Pod;
 
@@ -89,7 +90,7 @@ pub fn candidates(
             texts.push(NOT_HELPFUL);
             continue;
         };
-        match victims(pod, *index, info, &filters, budgets) {
+        match victims(pod, *index, info, &cluster.nominated, &filters, budgets) {
             Some(candidate) if candidates.len() < wanted => candidates.push(candidate),
             Some(_) => break,
             None => texts.push(NO_VICTIMS),
@@ -154,6 +155,7 @@ fn victims(
     pod: &Arc<Pod>,
     index: NodeIndex,
     info: &NodeInfo,
+    nominated: &Nominations,
     filters: &Filters,
     budgets: &[Arc<PodDisruptionBudget>],
 ) -> Option<Candidate> {
@@ -163,6 +165,8 @@ fn victims(
     }
     let mut node = Supposition { index, info: info.clone(), filters, supposed: filters.supposing() };
     lower.iter().for_each(|p| node.change(p, -1));
+    // The room that earlier victims leave is taken.
+    nominated.ahead_of(pod, &info.name).for_each(|p| node.change(p, 1));
     if !node.fits() {
         return None;
     }
@@ -180,9 +184,9 @@ fn victims(
     (!victims.is_empty()).then(|| Candidate::new(index, victims, violations))
 }
 
-/// Orders pods by higher priority, then by earlier start.
-fn importance(pod: &Pod) -> (i32, Reverse<&str>) {
-    (pod.spec.priority, Reverse(&pod.status.start_time))
+/// Orders pods by higher priority, then by earlier start. Those that leave anyway come last within their priority.
+fn importance(pod: &Pod) -> (i32, bool, Reverse<&str>) {
+    (pod.spec.priority, !pod.is_deleting(), Reverse(&pod.status.start_time))
 }
 
 /// Separates the pods whose eviction would violate a disruption budget from the others, keeping the order.
@@ -292,5 +296,13 @@ mod tests {
         for (cpu, expected) in cases {
             assert_eq!(outcome(&pod("new", 100, cpu), &mut cluster(&nodes), &[]), Err(expected.into()));
         }
+    }
+
+    #[test]
+    fn the_room_of_a_nominated_pod_is_taken() {
+        let mut cluster = cluster(&[("a", &[("one", 1, "2"), ("two", 1, "2")])]);
+        cluster.nominated.insert(client::ObjectKey::new("default", "first"), "a", pod("first", 100, "2"));
+        let found = outcome(&pod("second", 100, "2"), &mut cluster, &[]);
+        assert_eq!(found.map(|(_, victims)| victims.len()), Ok(2));
     }
 }
