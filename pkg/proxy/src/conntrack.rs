@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use families::{Family, HasFamily as _};
 use tokio::process::Command;
 
-use crate::model::{PortRules, Protocol};
+use crate::model::{PortRules, Protocol, Target};
 
 /// A set of entries to remove.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -82,7 +82,9 @@ pub fn compute_stale(family: Family, old: &[PortRules], new: &[PortRules]) -> BT
     };
     for before in old.iter().filter(is_tracked) {
         let after = same(new, before);
-        let gone = before.cluster.iter().filter(|target| !after.as_ref().is_some_and(|p| p.cluster.contains(target)));
+        let remaining = after.as_ref().map(in_use).unwrap_or_default();
+        let lists = in_use(before).into_iter().zip(remaining);
+        let gone = lists.flat_map(|(was, is)| was.iter().filter(move |target| !is.contains(target)));
         for endpoint in gone.map(|target| target.address) {
             let at_addresses = addresses(before).into_iter().map(|address| Kind::Address { address, endpoint });
             let kinds = at_addresses.chain(before.node_port.map(|port| Kind::NodePort { port, endpoint }));
@@ -98,6 +100,12 @@ pub fn compute_stale(family: Family, old: &[PortRules], new: &[PortRules]) -> BT
         }
     }
     stale
+}
+
+/// The endpoints for traffic to the cluster IP, from outside, and from pods to external addresses.
+fn in_use(port: &PortRules) -> [&[Target]; 3] {
+    [port.internal_local, port.external_local, false]
+        .map(|is_local| if is_local { &*port.local } else { &*port.cluster })
 }
 
 /// Removes the entries with the `conntrack` program. If it is missing, that is logged once, and the entries expire by
@@ -120,7 +128,6 @@ pub async fn clear(stale: &BTreeSet<Stale>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Target;
 
     fn port(protocol: Protocol, cluster_ip: &str, endpoints: &[&str]) -> PortRules {
         let target = |text: &&str| Target { address: text.parse().expect("an address"), port: 53 };
@@ -188,5 +195,15 @@ mod tests {
             let arguments: Vec<String> = stale.iter().map(Stale::arguments).collect();
             assert_eq!(arguments, expected, "{before:?} to {after:?}");
         }
+    }
+
+    #[test]
+    fn entries_become_stale_with_a_local_endpoint_that_others_had_left_already() {
+        let after =
+            PortRules { internal_local: true, node_port: None, ..port(Protocol::Udp, "10.43.0.9", &["10.42.1.1"]) };
+        let before = PortRules { local: port(Protocol::Udp, "10.43.0.9", &["10.42.0.1"]).cluster, ..after.clone() };
+        let arguments: Vec<String> =
+            compute_stale(Family::V4, &[before], &[after]).iter().map(Stale::arguments).collect();
+        assert_eq!(arguments, ["-D -p udp --orig-dst 10.43.0.9 --dst-nat 10.42.0.1"]);
     }
 }

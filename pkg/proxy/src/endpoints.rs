@@ -1,6 +1,6 @@
 //! Chooses the endpoints of a Service's port by their state, their place and their hints.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -122,6 +122,17 @@ pub fn choose(
     (cluster, usable(&|s| s.local, &|s| s.local))
 }
 
+/// The number of ready pods on a node. Those that terminate do not count, so that load balancers leave the node in time.
+pub fn count_ready_on(node: &str, slices: &[Arc<EndpointSlice>]) -> usize {
+    let count = |family: Family| {
+        let all = slices.iter().filter(|slice| slice.address_type == family.name()).flat_map(|slice| &slice.endpoints);
+        let ready = all.filter(|endpoint| endpoint.node_name == node && endpoint.conditions.ready != Some(false));
+        ready.filter_map(Endpoint::address).collect::<BTreeSet<_>>().len()
+    };
+    // A pod can have an endpoint in each family.
+    count(Family::V4).max(count(Family::V6))
+}
+
 /// The hints to follow, those for nodes before those for zones: every ready endpoint must have one, and at least one
 /// must name this node. `None` means that any endpoint will do.
 fn decisive_hint(states: &BTreeMap<Target, State>) -> Option<fn(&State) -> Hint> {
@@ -130,4 +141,23 @@ fn decisive_hint(states: &BTreeMap<Target, State>) -> Option<fn(&State) -> Hint>
         let mut hints = states.values().filter(|state| state.ready).map(hint);
         hints.clone().all(|hint| hint.given) && hints.any(|hint| hint.here)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn load_balancers_hear_only_of_ready_pods() {
+        let endpoints = [(1, "a", true), (2, "a", false), (3, "b", true)].map(|(last, node, ready)| {
+            let conditions = json!({ "ready": ready, "serving": true, "terminating": !ready });
+            json!({ "addresses": [format!("10.42.0.{last}")], "nodeName": node, "conditions": conditions })
+        });
+        let slice =
+            |endpoints| [serde_json::from_value(json!({ "addressType": "IPv4", "endpoints": endpoints })).unwrap()];
+        assert_eq!(count_ready_on("a", &slice(&endpoints[..])), 1);
+        assert_eq!(count_ready_on("a", &slice(&endpoints[1..])), 0);
+    }
 }

@@ -222,19 +222,20 @@ impl Proxy {
                 .map(|service| compute_ports(table.family(), service, &slices, &self.node, &self.config.own_addresses));
             self.stale.append(&mut table.set(key, ports.unwrap_or_default()));
         }
-        self.compute_health(key, service.as_deref());
+        self.compute_health(key, service.as_deref(), &slices);
     }
 
-    fn compute_health(&mut self, key: &ObjectKey, service: Option<&Service>) {
+    fn compute_health(&mut self, key: &ObjectKey, service: Option<&Service>, slices: &[Arc<EndpointSlice>]) {
         self.health_ports.retain(|_, (service, _)| service != key);
         let Some(spec) = service.map(|service| &service.spec) else { return };
-        // A pod can have an endpoint in each family.
-        let count = self.tables.iter().filter_map(|table| table.count_local(key)).max();
-        if let Some(count) = count
+        if self.tables.iter().any(|table| table.has_rules(key))
             && spec.health_check_node_port != 0
             && spec.external_traffic_policy == "Local"
         {
-            self.health_ports.insert(spec.health_check_node_port, (key.clone(), count));
+            self.health_ports.insert(
+                spec.health_check_node_port,
+                (key.clone(), crate::endpoints::count_ready_on(&self.node.name, slices)),
+            );
         }
     }
 }

@@ -151,12 +151,8 @@ impl Table {
         all
     }
 
-    /// The number of a Service's endpoints on this node; `None` for a Service without rules.
-    pub fn count_local(&self, service: &ObjectKey) -> Option<usize> {
-        let ports = &self.computed.get(service)?.ports;
-        Some(
-            ports.iter().flat_map(|port| port.local.iter().map(|target| target.address)).collect::<BTreeSet<_>>().len(),
-        )
+    pub fn has_rules(&self, service: &ObjectKey) -> bool {
+        self.computed.contains_key(service)
     }
 }
 

@@ -95,9 +95,11 @@ pub struct EndpointSlice {
 }
 
 impl EndpointSlice {
-    /// The Service that the slice belongs to.
+    /// The Service that the slice belongs to; `None` for a slice that is marked as headless, which proxies leave alone.
     pub fn service(&self) -> Option<&str> {
-        self.metadata.labels.get("kubernetes.io/service-name").map(String::as_str)
+        let labels = &self.metadata.labels;
+        let name = labels.get("kubernetes.io/service-name").map(String::as_str);
+        name.filter(|_| !labels.contains_key("service.kubernetes.io/headless"))
     }
 }
 
