@@ -2,6 +2,8 @@
 //!
 //! It must not know pods and containers as API objects. Start reading at `api/device-plugin/api.proto`.
 
+mod authority;
+
 use std::convert::Infallible;
 use std::io;
 
@@ -47,6 +49,8 @@ where
             connections.join_next().await;
         }
         let service = TowerToHyperService::new(service.clone());
-        connections.spawn(Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
+        let (mended, mending) = authority::mend(stream);
+        let serving = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(mended), service);
+        connections.spawn(async move { drop(tokio::join!(serving, mending)) });
     }
 }
