@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::pod::{PodExt as _, is_sidecar};
+use crate::restarts;
 use crate::runtime::{ContainerStatus, PodRuntimeStatus, State};
 
 /// The latest results of a container's probes; `None` until there is a result, and for probes that are not defined.
@@ -25,6 +26,7 @@ pub enum KillReason {
     DefinitionChanged,
     LivenessProbe,
     StartupProbe,
+    RestartAll,
     Unknown,
 }
 
@@ -72,7 +74,11 @@ pub fn compute_pod_actions(
     if let Some(attempt) = sandbox_changed(pod, status) {
         return new_sandbox_actions(pod, status, attempt);
     }
-    let mut plan = Plan { pod, status, probes, hash_of: &hash_of, actions: PodActions::default() };
+    let round = restarts::round(pod, status);
+    let mut plan = Plan { pod, status, probes, round, hash_of: &hash_of, actions: PodActions::default() };
+    if plan.stop_earlier_rounds() {
+        return plan.actions;
+    }
     plan.ephemeral_containers();
     if plan.init_containers() && !plan.actions.kill_pod {
         plan.main_containers();
@@ -95,11 +101,14 @@ fn sandbox_changed(pod: &Pod, status: &PodRuntimeStatus) -> Option<u32> {
 fn new_sandbox_actions(pod: &Pod, status: &PodRuntimeStatus, attempt: u32) -> PodActions {
     let mut actions = PodActions { kill_pod: !status.sandboxes.is_empty(), ..PodActions::default() };
     let ran_before = attempt != 0 && !status.containers.is_empty();
-    if pod.restart_policy() == "Never" && ran_before {
+    if ran_before && restarts::never(pod) {
         return actions;
     }
-    let succeeded = |c: &Container| status.find(&c.name).is_some_and(|s| s.state == State::Exited && s.exit_code == 0);
-    let unfinished = |c: &&Container| pod.restart_policy() != "OnFailure" || !succeeded(c);
+    let round = restarts::round(pod, status);
+    let unfinished = |c: &&Container| {
+        let exited = restarts::in_round(status, &c.name, round).filter(|found| found.state == State::Exited);
+        exited.is_none_or(|found| restarts::follows_exit(pod, c, found.exit_code))
+    };
     let start: Vec<String> = pod.containers().iter().filter(unfinished).map(|c| c.name.clone()).collect();
     if start.is_empty() {
         return actions;
@@ -124,33 +133,15 @@ pub fn should_restart(pod: &Pod, container: &Container, status: Option<&Containe
         State::Running => false,
         // The container was created but its start failed.
         State::Created | State::Unknown => true,
-        State::Exited if rule_restarts(container, status.exit_code) => true,
-        State::Exited => match container.restart_policy.as_deref().unwrap_or(pod.restart_policy()) {
-            "Never" => false,
-            "OnFailure" => status.exit_code != 0,
-            _ => true,
-        },
+        State::Exited => restarts::follows_exit(pod, container, status.exit_code),
     }
-}
-
-/// The first rule that matches the exit code overrides the restart policy.
-fn rule_restarts(container: &Container, exit_code: i32) -> bool {
-    container.restart_policy_rules.iter().flatten().any(|rule| {
-        let codes = rule.exit_codes.as_ref();
-        let listed = codes.is_some_and(|c| c.values.iter().flatten().any(|v| *v == exit_code));
-        let fits = match codes.map(|c| c.operator.as_str()) {
-            Some("In") => listed,
-            Some("NotIn") => !listed,
-            _ => false,
-        };
-        fits && rule.action == "Restart"
-    })
 }
 
 struct Plan<'a, H> {
     pod: &'a Pod,
     status: &'a PodRuntimeStatus,
     probes: &'a ProbeResults,
+    round: u32,
     hash_of: &'a H,
     actions: PodActions,
 }
@@ -159,7 +150,17 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
     /// A container in the current sandbox; containers of earlier sandboxes do not count for initialisation.
     fn active(&self, name: &str) -> Option<&ContainerStatus> {
         let sandbox = self.status.sandboxes.first().map(|s| s.id.as_str());
-        self.status.find(name).filter(|c| Some(c.sandbox_id.as_str()) == sandbox)
+        restarts::in_round(self.status, name, self.round).filter(|c| Some(c.sandbox_id.as_str()) == sandbox)
+    }
+
+    /// Returns whether containers of an earlier round still run.
+    fn stop_earlier_rounds(&mut self) -> bool {
+        let (pod, status, round) = (self.pod, self.status, self.round);
+        let found = pod.all_containers().filter_map(|container| status.find(&container.name));
+        for earlier in found.filter(|found| found.round < round && found.state == State::Running) {
+            self.kill(earlier, KillReason::RestartAll, "is stopped, because all containers of the pod restart");
+        }
+        !self.actions.kill.is_empty()
     }
 
     fn ephemeral_containers(&mut self) {
@@ -194,7 +195,9 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
             Some(status) => match status.state {
                 State::Running => {}
                 State::Exited if status.exit_code == 0 => return true,
-                State::Exited if self.restarts_never(container) => self.actions.kill_pod = true,
+                State::Exited if !restarts::follows_exit(self.pod, container, status.exit_code) => {
+                    self.actions.kill_pod = true;
+                }
                 State::Exited | State::Created => self.start_init(container),
                 State::Unknown if self.restarts_never(container) => self.actions.kill_pod = true,
                 State::Unknown => {
@@ -207,7 +210,7 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
     }
 
     fn restarts_never(&self, container: &Container) -> bool {
-        container.restart_policy.as_deref().unwrap_or(self.pod.restart_policy()) == "Never"
+        restarts::policy(self.pod, container) == "Never"
     }
 
     /// Handles a sidecar: the next container may start as soon as this one has started. `passed` is true if a later
@@ -236,7 +239,7 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
     fn main_containers(&mut self) {
         let mut kept = 0;
         for container in self.pod.containers() {
-            let status = self.status.find(&container.name).cloned();
+            let status = restarts::in_round(self.status, &container.name, self.round).cloned();
             let Some(running) = status.as_ref().filter(|s| s.state == State::Running) else {
                 if should_restart(self.pod, container, status.as_ref()) {
                     if let Some(unknown) = status.filter(|s| s.state == State::Unknown) {

@@ -46,6 +46,8 @@ fn container(name: &str, state: &str, sandbox: u32) -> ContainerStatus {
         image: String::new(),
         image_id: String::new(),
         log_path: String::new(),
+        round: 0,
+        user: None,
     }
 }
 

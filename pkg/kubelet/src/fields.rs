@@ -82,7 +82,10 @@ pub fn resource_field(
     let (which, resource) = selector.resource.split_once('.').ok_or_else(unsupported)?;
     let limits = resources::limits(container);
     let value = match which {
-        "limits" => limits.get(resource).map(resources::milli).or_else(|| node_milli(node, resource)),
+        "limits" => {
+            let limit = resources::effective_limits(pod.pod_spec(), container).get(resource).map(resources::milli);
+            limit.or_else(|| node_milli(node, resource))
+        }
         // A missing request defaults to the limit, as in the API.
         "requests" => {
             let request = resources::requests(container).get(resource).map(resources::milli);

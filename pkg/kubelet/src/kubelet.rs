@@ -222,8 +222,10 @@ impl Kubelet {
         pod.all_containers().filter_map(of).collect()
     }
 
-    pub fn pod_uids(&self) -> HashSet<String> {
-        self.workers.lock().keys().cloned().collect()
+    /// The UIDs of the pods that run or may still start.
+    pub fn unfinished_pods(&self) -> HashSet<String> {
+        let workers = self.workers.lock();
+        workers.iter().filter(|(_, handle)| !handle.ended().is_cancelled()).map(|(uid, _)| uid.clone()).collect()
     }
 
     pub fn pods(&self) -> Vec<Arc<Pod>> {

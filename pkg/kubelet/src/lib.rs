@@ -39,6 +39,7 @@ mod probes;
 mod recent;
 mod resize;
 mod resources;
+mod restarts;
 mod restores;
 mod runtime;
 mod server;

@@ -7,6 +7,8 @@ pub const POD_UID: &str = "io.kubernetes.pod.uid";
 pub const CONTAINER_NAME: &str = "io.kubernetes.container.name";
 
 pub const CONTAINER_HASH: &str = "io.kubernetes.container.hash";
+/// The number of restarts of all containers before this one was created; absent for none. (This one is ours.)
+pub const ROUND: &str = "coracle.io/round";
 pub const RESTART_COUNT: &str = "io.kubernetes.container.restartCount";
 pub const TERMINATION_MESSAGE_PATH: &str = "io.kubernetes.container.terminationMessagePath";
 pub const TERMINATION_MESSAGE_POLICY: &str = "io.kubernetes.container.terminationMessagePolicy";
@@ -35,6 +37,7 @@ pub const POD_LOGS: &str = "/var/log/pods";
 
 pub mod reason {
     pub const CONTAINER_CREATING: &str = "ContainerCreating";
+    pub const RESTARTING_ALL: &str = "RestartingAllContainers";
     pub const POD_INITIALIZING: &str = "PodInitializing";
     pub const CRASH_LOOP: &str = "CrashLoopBackOff";
     pub const IMAGE_PULL: &str = "ErrImagePull";

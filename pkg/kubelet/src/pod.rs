@@ -137,10 +137,13 @@ pub fn as_container(ephemeral: &EphemeralContainer) -> Container {
 }
 
 fn qos_class(spec: &PodSpec) -> QosClass {
-    let all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let all = match spec.resources.clone().filter(|whole| whole.requests.is_some() || whole.limits.is_some()) {
+        Some(whole) => vec![whole],
+        None => containers.map(|container| container.resources.clone().unwrap_or_default()).collect(),
+    };
     let (mut any, mut guaranteed) = (false, true);
-    for container in all {
-        let resources = container.resources.clone().unwrap_or_default();
+    for resources in all {
         let (requests, limits) = (resources.requests.unwrap_or_default(), resources.limits.unwrap_or_default());
         for name in ["cpu", "memory"] {
             let limit = limits.get(name).map(crate::resources::milli).filter(|v| *v > 0);

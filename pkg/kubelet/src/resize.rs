@@ -6,9 +6,13 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
-use crate::pod::{PodExt as _, is_sidecar};
+use crate::pod::PodExt as _;
 use crate::resources;
 use crate::runtime::{PodRuntimeStatus, State};
+
+/// Stands for the pod as a whole among the ids of containers.
+const POD: &str = "pod";
+const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
 /// The resources of each container by id. Stored in the pod's folder, so that a restart of the kubelet changes nothing.
 #[derive(Clone, Debug, Default)]
@@ -47,10 +51,33 @@ impl Given {
         self.by_id.get(id)
     }
 
+    /// The resources of the pod as a whole, if it has any.
+    pub fn of_pod(&self) -> Option<&ResourceRequirements> {
+        self.get(POD).filter(|given| **given != ResourceRequirements::default())
+    }
+
+    pub fn set_pod(&mut self, pod: &Pod) {
+        self.set(POD, pod.pod_spec().resources.as_ref());
+    }
+
+    /// Whether the resources of the pod as a whole differ from the spec.
+    pub fn pod_differs(&self, pod: &Pod) -> bool {
+        let wanted = pod.pod_spec().resources.as_ref();
+        self.get(POD).is_some_and(|given| RESIZABLE.iter().any(|name| differs(given, wanted, name)))
+    }
+
+    /// Whether a container has the pod's limit of a resource, and that has changed.
+    fn inherits_change(&self, pod: &Pod, container: &Container, name: &str) -> bool {
+        let limit = |whole: Option<&ResourceRequirements>| whole?.limits.as_ref()?.get(name).map(resources::milli);
+        !resources::limits(container).contains_key(name)
+            && limit(self.of_pod()) != limit(pod.pod_spec().resources.as_ref())
+    }
+
     /// Removes containers that are gone, and adds those that were started before their resources were recorded.
     pub fn follow(&mut self, pod: &Pod, status: &PodRuntimeStatus) {
-        self.by_id.retain(|id, _| status.by_id(id).is_some());
-        for container in resizable(pod) {
+        self.by_id.retain(|id, _| id == POD || status.by_id(id).is_some());
+        self.by_id.entry(POD.to_owned()).or_insert_with(|| pod.pod_spec().resources.clone().unwrap_or_default());
+        for container in pod.all_containers() {
             if let Some(found) = status.find(&container.name).filter(|c| c.state == State::Running)
                 && !self.by_id.contains_key(&found.id)
             {
@@ -62,12 +89,14 @@ impl Given {
     /// The containers whose resources differ from the spec.
     pub fn changes(&self, pod: &Pod, status: &PodRuntimeStatus) -> Vec<Change> {
         let mut changes = Vec::new();
-        for container in resizable(pod) {
+        for container in pod.all_containers() {
             let Some(found) = status.find(&container.name).filter(|c| c.state == State::Running) else { continue };
             let Some(given) = self.get(&found.id) else { continue };
-            let changed: Vec<&str> = ["cpu", "memory"]
+            let changed: Vec<&str> = RESIZABLE
                 .into_iter()
-                .filter(|name| differs(given, container.resources.as_ref(), name))
+                .filter(|name| {
+                    differs(given, container.resources.as_ref(), name) || self.inherits_change(pod, container, name)
+                })
                 .collect();
             if changed.is_empty() {
                 continue;
@@ -78,10 +107,6 @@ impl Given {
         }
         changes
     }
-}
-
-fn resizable(pod: &Pod) -> impl Iterator<Item = &Container> {
-    pod.containers().iter().chain(pod.init_containers().iter().filter(|c| is_sidecar(c)))
 }
 
 fn policy<'a>(container: &'a Container, resource: &str) -> &'a str {
@@ -130,5 +155,19 @@ mod tests {
         assert_eq!(given.changes(&pod("2", "1Mi"), &status), in_place);
         assert_eq!(given.changes(&pod("2", "2Mi"), &status), vec![Change::Restart { id, name }]);
         assert_eq!(Given::load(folder.path()).changes(&pod("2", "1Mi"), &status), in_place, "kept on disk");
+    }
+
+    #[test]
+    fn a_new_limit_of_the_pod_changes_the_containers_without_their_own() {
+        let pod = |memory: &str| -> Pod {
+            let containers = json!([{"name": "a"}, {"name": "b", "resources": {"limits": {"memory": "1Mi"}}}]);
+            let spec = json!({"resources": {"limits": {"memory": memory}}, "containers": containers});
+            serde_json::from_value(json!({"spec": spec})).expect("a pod")
+        };
+        let status = PodRuntimeStatus { containers: vec![running("a"), running("b")], ..Default::default() };
+        let mut given = Given::default();
+        given.follow(&pod("2Mi"), &status);
+        assert!(!given.pod_differs(&pod("2Mi")) && given.pod_differs(&pod("3Mi")));
+        assert_eq!(given.changes(&pod("3Mi"), &status), [Change::InPlace { id: "a-id".into(), name: "a".into() }]);
     }
 }

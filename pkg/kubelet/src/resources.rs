@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use cri::v1;
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::pod::{PodExt as _, QosClass, is_sidecar};
@@ -42,8 +42,42 @@ pub fn limits(container: &Container) -> List {
     container.resources.as_ref().and_then(|r| r.limits.clone()).unwrap_or_default()
 }
 
-/// The pod's request of `resource` in thousandths: the maximum of its running containers and of its initialisation.
+/// The container's limits, and the pod's own for CPU and memory where the container has none.
+pub fn effective_limits(spec: &PodSpec, container: &Container) -> List {
+    let mut own = limits(container);
+    for name in ["cpu", "memory"] {
+        if let Some(limit) = pod_level(spec, |whole| &whole.limits, name)
+            && own.get(name).is_none_or(|own| milli(own) == 0)
+        {
+            own.insert(name.to_owned(), limit.clone());
+        }
+    }
+    own
+}
+
+/// An amount of `spec.resources`.
+fn pod_level<'a>(
+    spec: &'a PodSpec,
+    list: fn(&ResourceRequirements) -> &Option<List>,
+    resource: &str,
+) -> Option<&'a Quantity> {
+    list(spec.resources.as_ref()?).as_ref()?.get(resource).filter(|amount| milli(amount) > 0)
+}
+
+fn overhead_milli(spec: &PodSpec, resource: &str) -> i64 {
+    spec.overhead.as_ref().and_then(|overhead| overhead.get(resource)).map_or(0, milli)
+}
+
+/// The pod's request of `resource` in thousandths: its own, or the maximum of its running containers and of its
+/// initialisation.
 pub fn pod_request_milli(spec: &PodSpec, resource: &str) -> i64 {
+    match pod_level(spec, |whole| &whole.requests, resource) {
+        Some(request) => milli(request) + overhead_milli(spec, resource),
+        None => containers_request_milli(spec, resource),
+    }
+}
+
+fn containers_request_milli(spec: &PodSpec, resource: &str) -> i64 {
     pod_total_milli(spec, resource, |c| requests(c).get(resource).or(limits(c).get(resource)).map(milli)).0
 }
 
@@ -66,14 +100,13 @@ fn pod_total_milli(spec: &PodSpec, resource: &str, of: impl Fn(&Container) -> Op
             peak = peak.max(sidecars + value);
         }
     }
-    let overhead = spec.overhead.as_ref().and_then(|o| o.get(resource)).map_or(0, milli);
-    ((main + sidecars).max(peak) + overhead, complete)
+    ((main + sidecars).max(peak) + overhead_milli(spec, resource), complete)
 }
 
-/// The pod's limit in thousandths, if every container has one.
+/// The pod's limit in thousandths, if it has its own or every container has one.
 pub fn pod_limit_milli(spec: &PodSpec, resource: &str) -> Option<i64> {
-    if let Some(limit) = spec.resources.as_ref().and_then(|r| r.limits.as_ref()).and_then(|l| l.get(resource)) {
-        return Some(milli(limit));
+    if let Some(limit) = pod_level(spec, |whole| &whole.limits, resource) {
+        return Some(milli(limit) + overhead_milli(spec, resource));
     }
     let (sum, complete) = pod_total_milli(spec, resource, |c| limits(c).get(resource).map(milli));
     complete.then_some(sum)
@@ -114,7 +147,10 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 
         QosClass::Guaranteed => GUARANTEED,
         QosClass::BestEffort => BEST_EFFORT,
         QosClass::Burstable => {
-            let request = requests(container).get("memory").map_or(0, whole);
+            // The containers share what only the pod as a whole has requested.
+            let (spec, containers) = (pod.pod_spec(), pod.all_containers().count().max(1) as i64);
+            let spare = (pod_request_milli(spec, "memory") - containers_request_milli(spec, "memory")).max(0) / 1000;
+            let request = requests(container).get("memory").map_or(0, whole) + spare / containers;
             let adjusted = 1000 - (1000 * request) / node_memory.max(1);
             // Always between guaranteed and best-effort pods.
             adjusted.clamp(1000 + GUARANTEED, BEST_EFFORT - 1)
@@ -177,7 +213,7 @@ pub fn linux_resources(pod: &Pod, container: &Container, node_memory: i64) -> v1
 }
 
 fn resources_on(kernel: &Kernel, pod: &Pod, container: &Container, node_memory: i64) -> v1::LinuxContainerResources {
-    let (requests, limits) = (requests(container), limits(container));
+    let (requests, limits) = (requests(container), effective_limits(pod.pod_spec(), container));
     let cpu_limit = limits.get("cpu").map(milli).filter(|v| *v > 0);
     let cpu_request = requests.get("cpu").map(milli).or(cpu_limit).unwrap_or(0);
     let (cpu_quota, cpu_period) = cpu_limit.map_or((0, CFS_PERIOD_MICROS), cpu_quota);
@@ -276,5 +312,15 @@ mod tests {
         assert_eq!(oom_score_adj(&burstable, &burstable.containers()[0], 4 << 30), 750);
         let plain = pod(json!({"containers": [{"name": "a"}]}));
         assert_eq!(oom_score_adj(&plain, &plain.containers()[0], 4 << 30), 1000);
+    }
+
+    #[test]
+    fn resources_of_the_whole_pod_count_for_class_and_containers() {
+        let whole = json!({"requests": {"cpu": "500m", "memory": "1Gi"}, "limits": {"cpu": "1", "memory": "2Gi"}});
+        let pod = pod(json!({"resources": whole, "containers": [{"name": "a"}, cpu("b", "200m")]}));
+        assert_eq!((pod.qos_class(), pod_request_milli(pod.pod_spec(), "cpu")), (QosClass::Burstable, 500));
+        let told = pod.containers().iter().map(|container| resources_on(&Kernel::default(), &pod, container, 4 << 30));
+        let told: Vec<_> = told.map(|told| (told.cpu_quota, told.memory_limit_in_bytes, told.oom_score_adj)).collect();
+        assert_eq!(told, [(100_000, 2 << 30, 875), (20_000, 2 << 30, 875)]);
     }
 }

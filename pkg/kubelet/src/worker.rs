@@ -4,6 +4,8 @@
 mod error;
 mod lifecycle;
 mod resize;
+#[cfg(test)]
+mod restart_tests;
 mod sync;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -48,8 +50,6 @@ pub struct Handle {
     changed: Arc<Notify>,
     /// Triggered when the pod should stop; interrupts a running start.
     stop: CancellationToken,
-    /// Notified when a stop becomes more urgent (a shorter grace period).
-    hurry: Arc<Notify>,
     /// Triggered when all containers have stopped.
     ended: CancellationToken,
 }
@@ -69,7 +69,6 @@ impl Handle {
             desired: desired.clone(),
             changed: changed.clone(),
             stop: CancellationToken::new(),
-            hurry: Arc::new(Notify::new()),
             ended: CancellationToken::new(),
         };
         let worker = Worker {
@@ -78,7 +77,6 @@ impl Handle {
             desired,
             changed,
             stop: handle.stop.clone(),
-            hurry: handle.hurry.clone(),
             ended: handle.ended.clone(),
             runtime: PodRuntimeStatus::default(),
             waiting: HashMap::new(),
@@ -156,7 +154,6 @@ impl Handle {
     fn wake(&self, stop: bool) {
         if stop {
             self.stop.cancel();
-            self.hurry.notify_one();
         }
         self.changed.notify_one();
     }
@@ -188,7 +185,6 @@ struct Worker {
     desired: Arc<Mutex<Desired>>,
     changed: Arc<Notify>,
     stop: CancellationToken,
-    hurry: Arc<Notify>,
     ended: CancellationToken,
     objects: Objects,
     volumes: PodVolumes,

@@ -74,7 +74,8 @@ fn bind_once(call: &Call<'_>, binding: &Value, current: Option<StoredObject>) ->
             merged.extend(added.iter().map(|(key, value)| (key.clone(), value.clone())));
         }
     }
-    set_condition(&mut pod, json!({ "type": "PodScheduled", "status": "True" }));
+    let scheduled = json!({ "type": "PodScheduled", "status": "True", "observedGeneration": pod.generation() });
+    set_condition(&mut pod, scheduled);
     if call.dry_run {
         return Ok(storage::Change::Keep);
     }

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use tonic::transport::Channel;
 
 use self::book::{Book, Given, Place, Shortage};
-use crate::pod::PodExt as _;
+use crate::pod::{PodExt as _, is_sidecar};
 
 pub use self::book::{Device, Grant, Mount};
 pub use self::plugins::run;
@@ -112,12 +112,13 @@ impl Devices {
     }
 
     /// Returns what the container gets with its devices. A restarted container keeps them. `pods` are the UIDs of the
-    /// node's pods; the devices of others are free again.
+    /// node's unfinished pods; the devices of others are free again.
     pub async fn grant(&self, pod: &Pod, container: &Container, pods: &HashSet<String>) -> Result<Grant, DeviceError> {
         let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
         let wanted: Vec<(String, usize)> = limits
             .filter(|(name, _)| self.book.lock().has(name))
-            .filter_map(|(name, quantity)| Some((name.clone(), quantity.0.parse().ok().filter(|count| *count > 0)?)))
+            .filter_map(|(name, quantity)| Some((name.clone(), crate::resources::whole(quantity).try_into().ok()?)))
+            .filter(|(_, count)| *count > 0)
             .collect();
         let mut all = Grant::default();
         if wanted.is_empty() {
@@ -139,7 +140,7 @@ impl Devices {
             return Ok(given.clone());
         }
         let init = pod.pod_spec().init_containers.iter().flatten();
-        let finished = init.filter(|own| own.restart_policy.is_none() && own.name != place.1);
+        let finished = init.filter(|own| !is_sidecar(own) && own.name != place.1);
         let finished: HashSet<String> = finished.map(|own| own.name.clone()).collect();
         let free = self.book.lock().free(place, &finished, resource, count)?;
         let plugin = self.plugin(resource)?;

@@ -101,7 +101,9 @@ impl Registration for Desk {
 async fn follow(devices: Arc<Devices>, wake: Wake, request: RegisterRequest) {
     let resource = request.resource_name;
     let client = DevicePluginClient::new(csi::connect(&devices.folder.join(&request.endpoint)));
-    let plugin = Plugin { client: client.clone(), options: request.options.unwrap_or_default() };
+    // Many plugins name their options only when they are asked.
+    let asked = csi::call(super::LIMIT, client.clone().get_device_plugin_options(Empty {})).await;
+    let plugin = Plugin { client: client.clone(), options: asked.ok().or(request.options).unwrap_or_default() };
     devices.plugins.lock().insert(resource.clone(), plugin);
     tracing::info!(resource, "device plugin registered");
     let outcome = report(&devices, &wake, client, &resource).await;

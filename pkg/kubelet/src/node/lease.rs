@@ -42,29 +42,25 @@ pub async fn run(client: client::Client, node: String, timings: Timings, returne
 
 async fn renew(client: &client::Client, leases: &Api<Lease>, node: &str, timings: Timings) -> Result<(), kube::Error> {
     let now = apimachinery::time::format_micro(Timestamp::now());
-    let renewal = json!({"spec": {
+    let mut renewal = json!({"spec": {
         "holderIdentity": node, "leaseDurationSeconds": timings.lease_seconds, "renewTime": now}});
-    match leases.patch(node, &PatchParams::default(), &Patch::Merge(&renewal)).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.code == 404 => create(client, leases, node, renewal).await,
-        Err(error) => Err(error),
+    let lease = match leases.patch(node, &PatchParams::default(), &Patch::Merge(&renewal)).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            renewal["metadata"] = json!({"name": node, "namespace": NAMESPACE});
+            leases.create(&PostParams::default(), &typed(&renewal).map_err(kube::Error::SerdeError)?).await?
+        }
+        renewed => renewed?,
+    };
+    if lease.metadata.owner_references.is_none() {
+        set_owner(client, leases, node).await?;
     }
+    Ok(())
 }
 
-/// The Lease is owned by the Node and deleted with it.
-async fn create(
-    client: &client::Client,
-    leases: &Api<Lease>,
-    node: &str,
-    mut lease: serde_json::Value,
-) -> Result<(), kube::Error> {
-    let owner = Api::<Node>::all(client.clone()).get(node).await.ok();
-    let owners: Vec<_> = owner
-        .and_then(|node| node.metadata.uid)
-        .map(|uid| json!({"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid}))
-        .into_iter()
-        .collect();
-    lease["metadata"] = json!({"name": node, "namespace": NAMESPACE, "ownerReferences": owners});
-    let lease = typed(&lease).map_err(kube::Error::SerdeError)?;
-    leases.create(&PostParams::default(), &lease).await.map(drop)
+/// The Lease is deleted with its Node. The first heartbeat may come before the Node exists.
+async fn set_owner(client: &client::Client, leases: &Api<Lease>, node: &str) -> Result<(), kube::Error> {
+    let Some(found) = Api::<Node>::all(client.clone()).get_opt(node).await? else { return Ok(()) };
+    let owner = json!({"apiVersion": "v1", "kind": "Node", "name": node, "uid": found.metadata.uid});
+    let patch = Patch::Merge(json!({"metadata": {"ownerReferences": [owner]}}));
+    leases.patch(node, &PatchParams::default(), &patch).await.map(drop)
 }

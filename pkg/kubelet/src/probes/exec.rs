@@ -3,11 +3,22 @@
 use std::time::Duration;
 
 use cri::RuntimeService;
+use k8s_openapi::api::core::v1::{Container, ExecAction};
 
 use super::Attempt;
+use crate::runtime::env::expand;
 
 /// The maximum length of the output in an Event.
 const OUTPUT_MAX: usize = 10 * 1024;
+
+/// The command with `$(NAME)` replaced. As in Kubernetes, only values that stand in the container's spec count.
+pub fn expanded(action: &ExecAction, container: &Container) -> Vec<String> {
+    let literal = |name: &str| {
+        let variable = container.env.iter().flatten().rfind(|variable| variable.name == name)?;
+        Some(variable.value.clone().unwrap_or_default())
+    };
+    action.command.iter().flatten().map(|word| expand(word, literal)).collect()
+}
 
 pub async fn probe(runtime: &dyn RuntimeService, id: &str, command: Vec<String>, timeout: Duration) -> Attempt {
     let text = command.join(" ");

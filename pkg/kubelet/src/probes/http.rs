@@ -69,12 +69,12 @@ impl Request {
     pub fn from_action(action: &HTTPGetAction, pod_ip: &str, ports: &[ContainerPort]) -> Result<Self, UnknownPort> {
         let port = resolve_port(&action.port, ports)?;
         let host = action.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(pod_ip);
-        let path = action.path.as_deref().unwrap_or("/");
+        let path = escaped(action.path.as_deref().unwrap_or("/"));
         Ok(Self {
             tls: action.scheme.as_deref() == Some("HTTPS"),
             host: host.to_owned(),
             port,
-            path: if path.starts_with('/') { path.to_owned() } else { format!("/{path}") },
+            path: if path.starts_with('/') { path } else { format!("/{path}") },
             headers: action.http_headers.iter().flatten().map(|h| (h.name.clone(), h.value.clone())).collect(),
         })
     }
@@ -87,6 +87,21 @@ impl Request {
     fn url(&self) -> String {
         format!("{}://{}{}", if self.tls { "https" } else { "http" }, self.authority(), self.path)
     }
+}
+
+/// A path and query as a request can carry them. A text that is no valid URL is a path as a whole, as in Go.
+fn escaped(text: &str) -> String {
+    let is_escape = |after: &str| after.get(..2).is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
+    let target = text.split('#').next().unwrap_or_default();
+    let is_url = target.split('?').next().unwrap_or_default().split('%').skip(1).all(is_escape);
+    let one = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/[]".contains(&byte) || is_url && b"%?".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    if is_url { target } else { text }.bytes().map(one).collect()
 }
 
 pub async fn probe(request: &Request, timeout: Duration) -> Attempt {
@@ -292,5 +307,14 @@ mod tests {
             assert!(outcome.ends_with(expected), "{path}: {outcome}");
         }
         server.abort();
+    }
+
+    #[test]
+    fn unusual_paths_are_escaped() {
+        for (path, expected) in
+            [("/a b/ü", "/a%20b/%C3%BC"), ("/a%20b?c=d&e=%#part", "/a%20b?c=d&e=%"), ("/100%?", "/100%25%3F")]
+        {
+            assert_eq!(escaped(path), expected);
+        }
     }
 }

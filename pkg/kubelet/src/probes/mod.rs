@@ -265,7 +265,7 @@ impl Task {
     async fn attempt(&self, timeout: Duration) -> Attempt {
         let ports = self.container.ports.as_deref().unwrap_or_default();
         if let Some(action) = &self.probe.exec {
-            let command = action.command.clone().unwrap_or_default();
+            let command = exec::expanded(action, &self.container);
             return exec::probe(&*self.probes.runtime, &self.id, command, timeout).await;
         }
         if let Some(action) = &self.probe.http_get {

@@ -17,6 +17,7 @@ pub struct Ingredients<'a> {
     pub pod: &'a Pod,
     pub container: &'a Container,
     pub restart_count: u32,
+    pub round: u32,
     pub image: &'a v1::Image,
     pub environment: Vec<(String, String)>,
     pub mounts: Vec<v1::Mount>,
@@ -80,6 +81,7 @@ pub fn container_config(what: Ingredients<'_>) -> v1::ContainerConfig {
             .clone()
             .into_iter()
             .chain(annotations(pod, container, what.restart_count, what.termination_log.as_deref()))
+            .chain((what.round > 0).then(|| (names::ROUND.to_owned(), what.round.to_string())))
             .collect(),
         // The container's own variables come last, so that they count.
         envs: what
@@ -165,6 +167,7 @@ mod tests {
             pod: &pod,
             container: &pod.containers()[0],
             restart_count: 3,
+            round: 0,
             image: &v1::Image::default(),
             environment: vec![("X".into(), "1".into())],
             mounts: Vec::new(),

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, Pod, Service};
+use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, FileKeySelector, Pod, Service};
 
+use super::env_file::{self, EnvFileError};
 use crate::fields::{self, NodeResources};
 use crate::objects::{ObjectError, Objects};
+use crate::pod::PodExt as _;
+use crate::volumes::Folders;
 
 /// The reason why a container cannot be configured. The messages are upstream's, as shown by `kubectl describe`.
 #[derive(Debug, thiserror::Error)]
@@ -14,6 +17,12 @@ pub enum EnvError {
     Object(#[from] ObjectError),
     #[error("couldn't find key {key} in {kind} {namespace}/{name}")]
     MissingKey { key: String, kind: &'static str, namespace: String, name: String },
+    #[error("couldn't parse env file {path:?}: {source}")]
+    File { path: String, source: EnvFileError },
+    #[error("environment variable key {key:?} not found in file {path:?}")]
+    MissingInFile { key: String, path: String },
+    #[error("cannot find the emptyDir volume {0:?} referenced by fileKeyRef")]
+    NoVolume(String),
     #[error(transparent)]
     Field(#[from] fields::FieldError),
 }
@@ -24,6 +33,7 @@ pub struct Facts<'a> {
     pub pod_ips: &'a [String],
     pub host_ips: &'a [String],
     pub node: &'a NodeResources,
+    pub folders: &'a Folders,
     /// The variables of the Services that the pod can see.
     pub services: BTreeMap<String, String>,
 }
@@ -132,7 +142,19 @@ async fn from_source(
         let value = value.map(|v| String::from_utf8_lossy(&v.0).into_owned());
         return found_or(value, optional, &reference.key, "Secret", namespace, &reference.name);
     }
-    Ok(Some(String::new()))
+    source.file_key_ref.as_ref().map_or(Ok(Some(String::new())), |reference| from_file(reference, facts))
+}
+
+fn from_file(reference: &FileKeySelector, facts: &Facts<'_>) -> Result<Option<String>, EnvError> {
+    let FileKeySelector { volume_name, path, key, optional } = reference;
+    let mut volumes = facts.pod.pod_spec().volumes.iter().flatten();
+    let volume = volumes.find(|volume| volume.name == *volume_name && volume.empty_dir.is_some());
+    let folder = volume.and_then(|volume| facts.folders.own_volume(facts.pod.uid(), volume));
+    let folder = folder.ok_or_else(|| EnvError::NoVolume(volume_name.clone()))?;
+    match env_file::read(&folder, path, key).map_err(|source| EnvError::File { path: path.clone(), source })? {
+        None if *optional != Some(true) => Err(EnvError::MissingInFile { key: key.clone(), path: path.clone() }),
+        value => Ok(value),
+    }
 }
 
 fn found_or(

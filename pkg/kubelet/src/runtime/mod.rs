@@ -2,6 +2,7 @@
 
 pub mod container_config;
 pub mod env;
+mod env_file;
 pub mod kill;
 pub mod observe;
 pub mod sandbox;
@@ -29,6 +30,8 @@ pub struct ContainerStatus {
     pub sandbox_id: String,
     pub state: State,
     pub restart_count: u32,
+    /// See [`crate::restarts`].
+    pub round: u32,
     pub hash: String,
     pub created_at: Option<Timestamp>,
     pub started_at: Option<Timestamp>,
@@ -39,6 +42,8 @@ pub struct ContainerStatus {
     pub image: String,
     pub image_id: String,
     pub log_path: String,
+    /// The user of its first process, if the runtime reports it.
+    pub user: Option<cri::v1::LinuxContainerUser>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

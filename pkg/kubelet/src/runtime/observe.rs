@@ -83,6 +83,7 @@ pub(crate) fn container_status(read: &v1::ContainerStatus, sandbox_id: &str) -> 
         sandbox_id: sandbox_id.to_owned(),
         state,
         restart_count: annotation(names::RESTART_COUNT).parse().unwrap_or(metadata.attempt),
+        round: annotation(names::ROUND).parse().unwrap_or(0),
         hash: annotation(names::CONTAINER_HASH),
         created_at: nanoseconds(read.created_at),
         started_at: nanoseconds(read.started_at),
@@ -93,6 +94,7 @@ pub(crate) fn container_status(read: &v1::ContainerStatus, sandbox_id: &str) -> 
         image: read.image.as_ref().map(|i| i.image.clone()).unwrap_or_default(),
         image_id: read.image_ref.clone(),
         log_path: read.log_path.clone(),
+        user: read.user.clone().and_then(|user| user.linux),
     }
 }
 

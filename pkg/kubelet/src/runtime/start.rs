@@ -221,6 +221,7 @@ impl Session<'_> {
             pod_ips: self.pod_ips,
             host_ips: &host_ips,
             node: &self.kubelet.node_resources(),
+            folders: self.kubelet.folders(),
             services: self.kubelet.service_variables(self.pod).await?,
         };
         let environment = env::environment(container, &facts, self.objects).await?;
@@ -231,7 +232,7 @@ impl Session<'_> {
         mounts.extend(self.hosts_mount(container).map_err(ConfigError::HostsFile)?);
         let termination_log = self.termination_log(container).map_err(ConfigError::TerminationLog)?;
         let restart_count = self.restart_count(container).await;
-        let mut grant = self.kubelet.devices.grant(self.pod, container, &self.kubelet.pod_uids()).await?;
+        let mut grant = self.kubelet.devices.grant(self.pod, container, &self.kubelet.unfinished_pods()).await?;
         grant.cdi.extend(self.kubelet.claims.devices(self.pod, container)?);
         if !grant.cdi.is_empty() && cdi::is_unknown_to(&self.kubelet.runtime.version().await?) {
             let devices = std::mem::take(&mut grant.cdi);
@@ -241,6 +242,7 @@ impl Session<'_> {
             pod: self.pod,
             container,
             restart_count,
+            round: crate::restarts::round(self.pod, self.status),
             image,
             environment,
             mounts,

@@ -2,10 +2,12 @@
 
 mod auth;
 mod cadvisor;
+mod channels;
 mod connect;
 mod local_volumes;
 mod logs;
 mod query;
+mod spdy;
 mod stats;
 mod stream;
 mod tunnel;
@@ -99,9 +101,14 @@ async fn serve(stream: TcpStream, acceptor: tokio_rustls::TlsAcceptor, context: 
         return;
     };
     let peer = auth::identity(stream.get_ref().1.peer_certificates().unwrap_or_default());
-    let service = hyper::service::service_fn(move |request| {
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let (context, peer) = (context.clone(), peer.clone());
-        async move { Ok::<_, Infallible>(handle(context, peer, request).await) }
+        // hyper leaves the body out by itself only for HTTP/1.
+        let is_head = request.method() == Method::HEAD && request.version() == http::Version::HTTP_2;
+        async move {
+            let answer = handle(context, peer, request).await;
+            Ok::<_, Infallible>(if is_head { answer.map(|_| full(Bytes::new())) } else { answer })
+        }
     });
     let connection = auto::Builder::new(TokioExecutor::new());
     if let Err(error) = connection.serve_connection_with_upgrades(TokioIo::new(stream), service).await {

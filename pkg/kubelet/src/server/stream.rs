@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::query::Query;
-use super::{Answer, Context, text, tunnel, upgrade};
+use super::{Answer, Context, channels, text, tunnel, upgrade};
 use crate::pod::PodExt as _;
 use crate::runtime::{PodRuntimeStatus, State, observe};
 
@@ -51,11 +51,11 @@ fn failed(error: &cri::Error) -> Answer {
     text(StatusCode::INTERNAL_SERVER_ERROR, &error.message())
 }
 
-struct Streams {
-    stdin: bool,
-    stdout: bool,
-    stderr: bool,
-    tty: bool,
+pub struct Streams {
+    pub stdin: bool,
+    pub stdout: bool,
+    pub stderr: bool,
+    pub tty: bool,
 }
 
 impl Streams {
@@ -96,12 +96,9 @@ pub async fn exec(
             stdout: streams.stdout,
             stderr: streams.stderr,
         };
-        context.kubelet.runtime.exec(asked).await.map_err(|e| Box::new(failed(&e)))
+        Ok((context.kubelet.runtime.exec(asked).await.map_err(|e| Box::new(failed(&e)))?, streams))
     };
-    match opened.await {
-        Ok(url) => upgrade::pass_on(&url, request).await,
-        Err(answer) => *answer,
-    }
+    connect(opened.await, request).await
 }
 
 pub async fn attach(
@@ -117,17 +114,24 @@ pub async fn attach(
         let (found, container_id) = running(context, namespace, pod, container).await?;
         // The container decides whether it has a terminal, not the client.
         let tty = found.find_container(container).and_then(|c| c.tty).unwrap_or(false);
+        let streams = Streams { stderr: streams.stderr && !tty, tty, ..streams };
         let asked = v1::AttachRequest {
             container_id,
             stdin: streams.stdin,
             stdout: streams.stdout,
-            stderr: streams.stderr && !tty,
+            stderr: streams.stderr,
             tty,
         };
-        context.kubelet.runtime.attach(asked).await.map_err(|e| Box::new(failed(&e)))
+        Ok((context.kubelet.runtime.attach(asked).await.map_err(|e| Box::new(failed(&e)))?, streams))
     };
-    match opened.await {
-        Ok(url) => upgrade::pass_on(&url, request).await,
+    connect(opened.await, request).await
+}
+
+/// Connects the client to the streams at the runtime's URL.
+async fn connect(opened: Result<(String, Streams), Box<Answer>>, request: Request<Incoming>) -> Answer {
+    match opened {
+        Ok((url, streams)) if channels::is_wanted(request.headers()) => channels::serve(&url, streams, request).await,
+        Ok((url, _)) => upgrade::pass_on(&url, request).await,
         Err(answer) => *answer,
     }
 }

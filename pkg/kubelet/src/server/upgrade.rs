@@ -9,15 +9,17 @@ use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::{Answer, full, text};
 
 /// The maximum size of a response that refuses the upgrade.
 const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 const PROTOCOL: HeaderName = HeaderName::from_static("sec-websocket-protocol");
-/// containerd 1.6 does not support this version, which can close stdin. Clients that offer nothing else fall back to
-/// SPDY.
-const TOO_NEW: &str = "v5.channel.k8s.io";
+/// A client may send a whole file as one message.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 fn is_upgrade(headers: &HeaderMap) -> bool {
     let value = headers.get(header::CONNECTION).and_then(|v| v.to_str().ok()).unwrap_or_default();
@@ -36,19 +38,15 @@ pub async fn pass_on(url: &str, mut request: Request<Incoming>) -> Answer {
         return text(StatusCode::BAD_REQUEST, "Upgrade request required");
     }
     let mut headers = forwarded(request.headers());
-    let protocols = offered(request.headers());
-    if !protocols.is_empty() {
-        let known: Vec<&str> = protocols.iter().map(String::as_str).filter(|p| *p != TOO_NEW).collect();
-        let Some(value) = Some(known.join(", ")).filter(|v| !v.is_empty()).and_then(|v| v.parse().ok()) else {
-            let message = format!("unable to upgrade: none of the offered protocols {protocols:?} is supported");
-            return text(StatusCode::FORBIDDEN, &message);
-        };
+    let protocols = offered(request.headers()).join(", ");
+    // The server reads only one such header.
+    if let Some(value) = protocols.parse().ok().filter(|_| !protocols.is_empty()) {
         headers.insert(PROTOCOL, value);
     }
     let client = hyper::upgrade::on(&mut request);
     let method = request.method().clone();
     match open(url, method, headers).await {
-        Err(error) => text(StatusCode::BAD_GATEWAY, &format!("container runtime's streaming server: {error}")),
+        Err(error) => bad_gateway(&error),
         Ok(Opened::Refused(answer)) => answer,
         Ok(Opened::Upgraded(server, answer_headers)) => {
             tokio::spawn(async move {
@@ -74,14 +72,14 @@ fn forwarded(headers: &HeaderMap) -> HeaderMap {
     all
 }
 
-pub enum Opened {
+enum Opened {
     Upgraded(Upgraded, HeaderMap),
     Refused(Answer),
 }
 
 /// The runtime's streaming server did not respond to an upgrade request.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+enum OpenError {
     #[error("{url}: {source}")]
     Url { url: String, source: http::uri::InvalidUri },
     #[error("its URL has no host")]
@@ -95,7 +93,7 @@ pub enum OpenError {
 }
 
 /// Sends an upgrade request to `url`.
-pub async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<Opened, OpenError> {
+async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<Opened, OpenError> {
     let uri: Uri = url.parse().map_err(|source| OpenError::Url { url: url.to_owned(), source })?;
     let authority = uri.authority().ok_or(OpenError::NoHost)?.clone();
     let stream = TcpStream::connect((authority.host(), authority.port_u16().unwrap_or(80))).await?;
@@ -120,8 +118,51 @@ pub async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result
     Ok(Opened::Upgraded(hyper::upgrade::on(answer).await?, headers))
 }
 
+/// Opens a SPDY connection with this protocol to the streaming server, or returns the answer for the client.
+pub async fn open_spdy(url: &str, protocol: &'static str) -> Result<TokioIo<Upgraded>, Box<Answer>> {
+    let mut headers = upgrade_to("SPDY/3.1");
+    headers.insert("x-stream-protocol-version", HeaderValue::from_static(protocol));
+    match open(url, http::Method::POST, headers).await {
+        Err(error) => Err(Box::new(bad_gateway(&error))),
+        Ok(Opened::Refused(answer)) => Err(Box::new(answer)),
+        Ok(Opened::Upgraded(server, _)) => Ok(TokioIo::new(server)),
+    }
+}
+
+/// Accepts the client's WebSocket with this protocol, and runs `serve` on it.
+pub fn accept_websocket<F: Future<Output = ()> + Send>(
+    mut request: Request<Incoming>,
+    protocol: &'static str,
+    serve: impl FnOnce(WebSocketStream<TokioIo<Upgraded>>) -> F + Send + 'static,
+) -> Answer {
+    let key = request.headers().get(header::SEC_WEBSOCKET_KEY).map(|key| derive_accept_key(key.as_bytes()));
+    let Some(Ok(key)) = key.map(HeaderValue::try_from) else {
+        return text(StatusCode::BAD_REQUEST, "Sec-WebSocket-Key is missing");
+    };
+    let client = hyper::upgrade::on(&mut request);
+    tokio::spawn(async move {
+        let Ok(client) = client.await else { return };
+        let config = WebSocketConfig::default().max_message_size(Some(MESSAGE_BYTES_MAX));
+        let config = config.max_frame_size(Some(MESSAGE_BYTES_MAX));
+        serve(WebSocketStream::from_raw_socket(TokioIo::new(client), Role::Server, Some(config)).await).await;
+    });
+    let mut headers = upgrade_to("websocket");
+    headers.insert(PROTOCOL, HeaderValue::from_static(protocol));
+    headers.insert(header::SEC_WEBSOCKET_ACCEPT, key);
+    switching(headers)
+}
+
+fn upgrade_to(protocol: &'static str) -> HeaderMap {
+    let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, protocol)];
+    headers.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect()
+}
+
+pub fn bad_gateway(error: &dyn std::fmt::Display) -> Answer {
+    text(StatusCode::BAD_GATEWAY, &format!("container runtime's streaming server: {error}"))
+}
+
 /// A response with status 101 and these headers.
-pub fn switching(headers: HeaderMap) -> Answer {
+fn switching(headers: HeaderMap) -> Answer {
     let mut answer = Response::new(full(Bytes::new()));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = headers;

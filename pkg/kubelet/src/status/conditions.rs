@@ -11,13 +11,15 @@ use crate::pod::{PodExt as _, is_sidecar};
 /// This condition is removed when it no longer applies.
 pub const RESIZE_PENDING: &str = "PodResizePending";
 const DISRUPTION: &str = "DisruptionTarget";
-pub const OWNED: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
+const RESTARTING: &str = "AllContainersRestarting";
+pub const SCHEDULED: &str = "PodScheduled";
+pub const OWNED: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", RESTARTING];
 
 const BY_KUBELET: &str = "TerminationByKubelet";
 
 /// Whether this is a condition that others write too, and that the kubelet sets if they have not.
 pub fn is_added_by_kubelet(condition: &PodCondition) -> bool {
-    condition.status == "True" && (condition.type_ == "PodScheduled" || condition.reason.as_deref() == Some(BY_KUBELET))
+    condition.status == "True" && (condition.type_ == SCHEDULED || condition.reason.as_deref() == Some(BY_KUBELET))
 }
 
 /// (status, reason, message)
@@ -47,6 +49,7 @@ pub fn compute(
     ];
     let mut all: Vec<PodCondition> = ours
         .into_iter()
+        .chain(restarting(pod, inputs).map(|verdict| (RESTARTING, verdict)))
         .map(|(kind, verdict)| {
             condition(kind, verdict, old.iter().find(|c| c.type_ == kind), pod.metadata.generation, inputs)
         })
@@ -64,13 +67,23 @@ pub fn compute(
         all.push(condition(DISRUPTION, verdict, before, pod.metadata.generation, inputs));
     }
     let ours: Vec<String> = all.iter().map(|c| c.type_.clone()).collect();
-    let foreign =
-        current_conditions(pod, &old).into_iter().filter(|c| !ours.contains(&c.type_) && c.type_ != RESIZE_PENDING);
-    all.extend(foreign);
-    if !all.iter().any(|c| c.type_ == "PodScheduled") {
-        all.push(condition("PodScheduled", good(), None, pod.metadata.generation, inputs));
-    }
+    let (scheduled, foreign): (Vec<_>, Vec<_>) =
+        current_conditions(pod, &old).into_iter().partition(|c| c.type_ == SCHEDULED);
+    all.extend(foreign.into_iter().filter(|c| !ours.contains(&c.type_) && c.type_ != RESIZE_PENDING));
+    all.push(condition(SCHEDULED, good(), scheduled.first(), pod.metadata.generation, inputs));
     all
+}
+
+/// Whether all containers are being restarted; `None` if they never were.
+fn restarting(pod: &Pod, inputs: &Inputs<'_>) -> Option<Verdict> {
+    let round = crate::restarts::round(pod, inputs.runtime);
+    if round == 0 {
+        return None;
+    }
+    if inputs.terminating || inputs.runtime.containers.iter().any(|found| found.round == round) {
+        return Some((false, "", String::new()));
+    }
+    Some((true, "RestartAllContainersStarted", "container exited with restart policy rule".to_owned()))
 }
 
 /// Others write their conditions through the API, so those in `pod` are newer than in our last status, except for the

@@ -7,7 +7,11 @@ use super::{Inputs, phase};
 use crate::actions::{Probed, should_restart};
 use crate::names::{self, reason};
 use crate::pod::{PodExt as _, is_sidecar};
+use crate::restarts;
 use crate::runtime::{ContainerStatus, State};
+
+/// As if the container had been killed.
+const LOST_EXIT_CODE: i32 = 137;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -24,13 +28,14 @@ pub fn convert(
     inputs: &Inputs<'_>,
     kind: Kind,
 ) -> Vec<api::ContainerStatus> {
+    let round = restarts::round(pod, inputs.runtime);
     let one = |container: &api::Container| {
         let old = phase::find(old.unwrap_or_default(), &container.name);
         let mut status = match inputs.runtime.find(&container.name) {
             Some(found) => existing(container, found, inputs),
             None => missing(pod, container, old, inputs, kind),
         };
-        show_why_it_waits(pod, container, &mut status, inputs, kind);
+        show_why_it_waits(pod, container, &mut status, inputs, kind, round);
         set_readiness(container, &mut status, inputs, kind);
         set_resources(container, &mut status, inputs);
         // The last known health stays when a finished pod has given its devices back.
@@ -74,6 +79,13 @@ fn existing(container: &api::Container, found: &ContainerStatus, inputs: &Inputs
         restart_count: i32::try_from(found.restart_count).unwrap_or(i32::MAX),
         state: Some(state),
         last_state: Some(last.unwrap_or_default()),
+        user: found.user.clone().map(|user| api::ContainerUser {
+            linux: Some(api::LinuxContainerUser {
+                uid: user.uid,
+                gid: user.gid,
+                supplemental_groups: Some(user.supplemental_groups).filter(|groups| !groups.is_empty()),
+            }),
+        }),
         ..api::ContainerStatus::default()
     }
 }
@@ -106,7 +118,7 @@ fn missing(
     if phase::is_running(old) {
         // The container ran but has disappeared: report that, and count the restart that follows.
         let id = old.container_id.as_deref().unwrap_or_default().trim_start_matches("containerd://").to_owned();
-        if inputs.terminating || !should_restart(pod, container, None) || pod.restart_policy() == "Never" {
+        if inputs.terminating || pod.is_deleting() || !restarts::follows_exit(pod, container, LOST_EXIT_CODE) {
             status.state = Some(lost(&id));
         } else {
             status.last_state = Some(lost(&id));
@@ -123,20 +135,26 @@ fn show_why_it_waits(
     status: &mut api::ContainerStatus,
     inputs: &Inputs<'_>,
     kind: Kind,
+    round: u32,
 ) {
-    let finished_init = kind == Kind::Init && !is_sidecar(container) && phase::terminated_code(status) == Some(0);
     let found = inputs.runtime.find(&container.name);
-    let restarts = kind != Kind::Ephemeral || found.is_none();
-    if finished_init || inputs.terminating || !restarts || !should_restart(pod, container, found) {
+    if inputs.terminating || kind == Kind::Ephemeral && found.is_some() {
         return;
     }
-    let Some(why) = inputs.waiting.get(&container.name) else {
+    let is_replaced = found.is_some_and(|found| found.round < round && found.state == State::Exited);
+    let finished_init = kind == Kind::Init && !is_sidecar(container) && phase::terminated_code(status) == Some(0);
+    if !is_replaced && (finished_init || !should_restart(pod, container, found)) {
         return;
+    }
+    let state = match inputs.waiting.get(&container.name) {
+        Some(why) => waiting(&why.reason, &why.message),
+        None if is_replaced => waiting(reason::RESTARTING_ALL, ""),
+        None => return,
     };
     if status.state.as_ref().is_some_and(|s| s.terminated.is_some()) {
         status.last_state = status.state.take();
     }
-    status.state = Some(waiting(&why.reason, &why.message));
+    status.state = Some(state);
 }
 
 fn set_readiness(container: &api::Container, status: &mut api::ContainerStatus, inputs: &Inputs<'_>, kind: Kind) {
@@ -213,7 +231,7 @@ pub fn terminated(found: &ContainerStatus) -> api::ContainerState {
 fn lost(id: &str) -> api::ContainerState {
     let terminated = api::ContainerStateTerminated {
         container_id: (!id.is_empty()).then(|| format!("containerd://{id}")),
-        exit_code: 137,
+        exit_code: LOST_EXIT_CODE,
         reason: Some(reason::UNKNOWN.to_owned()),
         message: Some("The container could not be located when the pod was terminated".to_owned()),
         ..Default::default()

@@ -116,6 +116,8 @@ pub fn generate(pod: &Pod, inputs: &Inputs<'_>) -> PodStatus {
         pod_ips: (!ips.is_empty()).then(|| ips.into_iter().map(|ip| PodIP { ip }).collect()),
         nominated_node_name: old.nominated_node_name.clone(),
         observed_generation: generation,
+        resources: inputs.given.of_pod().cloned(),
+        allocated_resources: inputs.given.of_pod().and_then(|given| given.requests.clone()),
         ..PodStatus::default()
     };
     status.conditions = Some(conditions::compute(pod, phase, &init_statuses, &statuses, inputs));

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Map, Value, json};
 
-use super::conditions::{OWNED, RESIZE_PENDING, is_added_by_kubelet};
+use super::conditions::{OWNED, RESIZE_PENDING, SCHEDULED, is_added_by_kubelet};
 use crate::pod::PodExt as _;
 
 /// Fields that controllers and the scheduler write.
@@ -64,8 +64,10 @@ fn changed_conditions(old: &[PodCondition], new: &[PodCondition], now: Timestamp
     let removal = over.then(|| json!({"type": RESIZE_PENDING, "$patch": "delete"}));
     let changed = new.iter().filter_map(|wanted| {
         let present = old.iter().find(|c| c.type_ == wanted.type_);
-        let is_missing = is_added_by_kubelet(wanted) && present.is_none_or(|present| present.status != "True");
-        let is_ours = OWNED.contains(&wanted.type_.as_str()) || is_pending(wanted) || is_missing;
+        // Another writer's reason for a disruption stays.
+        let is_free = wanted.type_ == SCHEDULED || present.is_none_or(|present| present.status != "True");
+        let is_ours =
+            OWNED.contains(&wanted.type_.as_str()) || is_pending(wanted) || is_added_by_kubelet(wanted) && is_free;
         is_ours.then(|| changed_condition(present, wanted.clone(), now))?
     });
     changed.chain(removal).collect()

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 
 use super::Inputs;
 use crate::pod::{PodExt as _, is_sidecar};
+use crate::restarts;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -30,6 +31,8 @@ struct Count {
     waiting: usize,
     stopped: usize,
     succeeded: usize,
+    /// Those of the stopped ones that will run again.
+    restarting: usize,
     unknown: usize,
 }
 
@@ -38,7 +41,7 @@ pub fn compute(pod: &Pod, init: &[ContainerStatus], main: &[ContainerStatus], in
     let initialized = main.iter().any(|s| has_run(s) || is_running(s));
     let (pending_init, failed_init) = count_init(pod, init, initialized);
     let count = count_main(pod, main);
-    if failed_init && pod.restart_policy() == "Never" {
+    if failed_init {
         return Phase::Failed;
     }
     if pending_init || count.waiting > 0 {
@@ -63,16 +66,13 @@ fn terminal_or_running(pod: &Pod, count: &Count, init: &[ContainerStatus], finis
     if finished {
         return if count.stopped > 0 && count.stopped == count.succeeded { Phase::Succeeded } else { Phase::Failed };
     }
-    if pod.restart_policy() == "Always" || count.running > 0 || pod.init_containers().iter().any(sidecar_runs) {
+    if count.restarting > 0 || count.running > 0 || pod.init_containers().iter().any(sidecar_runs) {
         return Phase::Running;
     }
-    if count.stopped == count.succeeded {
-        return Phase::Succeeded;
-    }
-    if pod.restart_policy() == "Never" { Phase::Failed } else { Phase::Running }
+    if count.stopped == count.succeeded { Phase::Succeeded } else { Phase::Failed }
 }
 
-/// Returns whether init containers are still pending, and whether one has failed.
+/// Returns whether init containers are still pending, and whether one has failed for good.
 fn count_init(pod: &Pod, statuses: &[ContainerStatus], initialized: bool) -> (bool, bool) {
     let (mut pending, mut failed) = (false, false);
     for container in pod.init_containers() {
@@ -84,7 +84,7 @@ fn count_init(pod: &Pod, statuses: &[ContainerStatus], initialized: bool) -> (bo
         }
         match status.and_then(|s| terminated_code(s).or_else(|| last_code(s))) {
             Some(0) => {}
-            Some(_) => failed = true,
+            Some(code) => failed |= !restarts::follows_exit(pod, container, code) && status.is_some_and(has_ended),
             None => pending = true,
         }
     }
@@ -103,8 +103,10 @@ fn count_main(pod: &Pod, statuses: &[ContainerStatus]) -> Count {
         } else if let Some(code) = terminated_code(status) {
             count.stopped += 1;
             count.succeeded += usize::from(code == 0);
+            count.restarting += usize::from(restarts::follows_exit(pod, container, code));
         } else if last_code(status).is_some() {
             count.stopped += 1;
+            count.restarting += 1;
         } else {
             count.waiting += 1;
         }
@@ -128,6 +130,10 @@ fn last_code(status: &ContainerStatus) -> Option<i32> {
     status.last_state.as_ref().and_then(|s| s.terminated.as_ref()).map(|t| t.exit_code)
 }
 
+fn has_ended(status: &ContainerStatus) -> bool {
+    terminated_code(status).is_some()
+}
+
 fn has_run(status: &ContainerStatus) -> bool {
-    terminated_code(status).is_some() || last_code(status).is_some()
+    has_ended(status) || last_code(status).is_some()
 }

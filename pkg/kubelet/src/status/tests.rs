@@ -37,6 +37,8 @@ fn container(name: &str, state: &str) -> ContainerStatus {
         image: "busybox".into(),
         image_id: "sha256:1".into(),
         log_path: String::new(),
+        round: 0,
+        user: None,
     }
 }
 

@@ -48,6 +48,7 @@ pub use folders::Folders;
 pub use image::fault as image_fault;
 pub use pod::{Part, PodVolumes, Troubles, has_selinux};
 pub use spec::{Spec, claim_of};
+pub use subpath::open_file_inside;
 pub use usage::Claimed;
 
 use crate::admission::NodeView;

@@ -30,6 +30,16 @@ pub fn bind(source: &Path, path: &str, target: &Path) -> Result<PathBuf, VolumeE
     Ok(target.to_owned())
 }
 
+/// Opens a regular file of a volume for reading. A container may have put a pipe or a device in its place.
+pub fn open_file_inside(volume: &Path, path: &str) -> io::Result<std::fs::File> {
+    let root = open(CWD, volume, OFlags::PATH | OFlags::DIRECTORY, ResolveFlags::empty())?;
+    let found = open(&root, Path::new(path), OFlags::PATH, INSIDE)?;
+    if !rustix::fs::FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode).is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    std::fs::File::open(format!("/proc/self/fd/{}", found.as_raw_fd()))
+}
+
 fn open(at: impl std::os::fd::AsFd, path: &Path, flags: OFlags, resolve: ResolveFlags) -> io::Result<OwnedFd> {
     Ok(rustix::fs::openat2(at, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?)
 }

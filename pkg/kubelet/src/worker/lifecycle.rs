@@ -32,8 +32,8 @@ impl Worker {
             }
             // Readiness probes continue while a pod stops; probes that would restart a container do not.
             self.kubelet.probes.stop_restarting(pod.uid());
-            let (kubelet, hurry) = (self.kubelet.clone(), self.hurry.clone());
-            let kill = kill::kill_pod(&kubelet, &pod, &self.runtime, grace(&desired));
+            let (kubelet, runtime) = (self.kubelet.clone(), self.runtime.clone());
+            let kill = kill::kill_pod(&kubelet, &pod, &runtime, grace(&desired));
             tokio::select! {
                 outcome = kill => {
                     if let Err(error) = outcome {
@@ -41,7 +41,7 @@ impl Worker {
                         tokio::time::sleep(RETRY).await;
                     }
                 }
-                () = self.shorter_grace(&hurry, &desired) => {}
+                () = self.report_until_hurried(&desired) => {}
             }
         }
         self.release_claims().await;
@@ -83,14 +83,16 @@ impl Worker {
         }
     }
 
-    async fn shorter_grace(&self, hurry: &tokio::sync::Notify, before: &Desired) {
+    /// Reports the results of readiness probes until the stop becomes more urgent.
+    async fn report_until_hurried(&mut self, before: &Desired) {
         loop {
-            hurry.notified().await;
+            self.changed.notified().await;
             let now = self.desired.lock().clone();
             let length = |d: &Desired| grace(d).map_or(d.pod.grace_period_seconds().unsigned_abs(), |g| g.as_secs());
             if now.gone != before.gone || length(&now) < length(before) {
                 return;
             }
+            self.report_unless_gone(&now, false);
         }
     }
 

@@ -17,7 +17,7 @@ impl Worker {
     pub(super) async fn resize(&mut self, pod: &Arc<Pod>) {
         self.given.follow(pod, &self.runtime);
         let changes = self.given.changes(pod, &self.runtime);
-        if changes.is_empty() {
+        if changes.is_empty() && !self.given.pod_differs(pod) {
             self.resize_pending = None;
             return;
         }
@@ -29,9 +29,10 @@ impl Worker {
         let pids = kubelet.config.pod_pids_max;
         // Raise the pod's limits before those of its containers, and lower them afterwards.
         let _ = kubelet.cgroups.make_pod(pod, pids).await;
+        let mut is_done = true;
         for change in changes {
             match change {
-                Change::InPlace { id, name } => self.resize_in_place(pod, &id, &name).await,
+                Change::InPlace { id, name } => is_done &= self.resize_in_place(pod, &id, &name).await,
                 Change::Restart { id, name } => {
                     let message = format!("Container {name} resize requires restart");
                     let request = kill::Request { id: &id, name: &name, message: &message, grace: None };
@@ -40,23 +41,29 @@ impl Worker {
                 }
             }
         }
-        if let Err(error) = kubelet.cgroups.make_pod(pod, pids).await {
-            tracing::debug!(%error, "cannot set the limits of the whole pod");
+        match kubelet.cgroups.make_pod(pod, pids).await {
+            Ok(()) if is_done => self.given.set_pod(pod),
+            Ok(()) => {}
+            Err(error) => {
+                kubelet.events.pod(pod, Warning, "ResizeError", &format!("cannot set the limits of the pod: {error}"));
+                self.wake_in(super::RETRY_MAX);
+            }
         }
         kubelet.weigh_burstable();
     }
 
-    async fn resize_in_place(&mut self, pod: &Arc<Pod>, id: &str, name: &str) {
+    /// Returns false if the runtime refuses the change.
+    async fn resize_in_place(&mut self, pod: &Arc<Pod>, id: &str, name: &str) -> bool {
         use crate::pod::PodExt as _;
-        let Some(container) = pod.find_container(name) else { return };
+        let Some(container) = pod.find_container(name) else { return true };
         let wanted = resources::linux_resources(pod, &container, self.kubelet.machine.memory);
-        match self.kubelet.runtime.update_container_resources(id, wanted).await {
-            Ok(()) => self.given.set(id, container.resources.as_ref()),
-            Err(error) => {
-                self.kubelet.events.container(pod, name, Warning, "ResizeError", &error.message());
-                self.wake_in(super::RETRY_MAX);
-            }
+        if let Err(error) = self.kubelet.runtime.update_container_resources(id, wanted).await {
+            self.kubelet.events.container(pod, name, Warning, "ResizeError", &error.message());
+            self.wake_in(super::RETRY_MAX);
+            return false;
         }
+        self.given.set(id, container.resources.as_ref());
+        true
     }
 
     /// The reason why the node cannot provide the resources: never (`Infeasible`) or not now (`Deferred`).

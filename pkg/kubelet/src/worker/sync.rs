@@ -244,6 +244,7 @@ impl Worker {
         let probe_grace = container.and_then(|c| match kill.reason {
             KillReason::LivenessProbe => c.liveness_probe.and_then(|p| p.termination_grace_period_seconds),
             KillReason::StartupProbe => c.startup_probe.and_then(|p| p.termination_grace_period_seconds),
+            KillReason::RestartAll => Some(0),
             _ => None,
         });
         let grace = probe_grace.map(|s| Duration::from_secs(u64::try_from(s).unwrap_or(0)));

@@ -16,6 +16,7 @@ mod mounts;
 mod network;
 mod node;
 mod operators;
+mod pod_fields;
 mod processes;
 mod resources;
 mod storage;
@@ -55,6 +56,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("dashboards_find_containers", node::metrics),
     ("an_exit_after_a_restart_is_noticed", node::exits_after_a_restart),
     ("subpaths_and_nested_mounts_work", mounts::of_charts),
+    ("rare_fields_of_pods_take_effect", pod_fields::take_effect),
     ("claims_keep_their_data", claims::keep_data),
     ("volumes_that_cannot_be_mounted_say_why", claims::wrong_volumes_are_told),
     ("disks_are_formatted_shared_and_grown", volumes::disks),

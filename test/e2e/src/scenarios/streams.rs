@@ -70,6 +70,10 @@ fn exec(k: &Kubectl) -> anyhow::Result<()> {
     ensure!(k.feed("-n streams exec -i counter -- wc -c", "12345")?.trim() == "5", "exec -i");
     let failed = k.command("-n streams exec counter -- sh -c 'exit 7'").output()?;
     ensure!(failed.status.code() == Some(7), "the exit code is {:?}", failed.status);
+    // kubectl falls back to SPDY when the server refuses its WebSocket protocol, but client libraries do not.
+    let verbose = k.command("-n streams exec counter -v=6 -- true").output()?;
+    let log = String::from_utf8_lossy(&verbose.stderr).into_owned();
+    ensure!(verbose.status.success() && !log.contains("fallback"), "exec over WebSocket: {log}");
     // `script` gives kubectl a terminal.
     let config = k.command("").get_envs().find(|(n, _)| *n == "KUBECONFIG").and_then(|(_, v)| v.map(|v| v.to_owned()));
     let line = "kubectl -n streams exec -it counter -- tty";

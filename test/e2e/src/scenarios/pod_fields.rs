@@ -1,0 +1,27 @@
+//! Fields of pods that few manifests use: limits of the whole pod, restart rules, variables from files, unusual probes.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+
+use super::in_namespace;
+use crate::cluster::Cluster;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+pub fn take_effect(cluster: &mut Cluster) -> anyhow::Result<()> {
+    in_namespace(cluster, "fields", |cluster| {
+        let k = &cluster.kubectl;
+        let get = |pod: &str, path: &str| format!("-n fields get pod {pod} -o 'jsonpath={path}'");
+        k.apply(include_str!("pod_fields.yaml"))?;
+        k.until(LIMIT, &get("pod-limit", "{..state.terminated.exitCode}"), |code| code == "137")?;
+        k.until(LIMIT, &get("restarts", "{.status.phase}"), |phase| phase == "Succeeded")?;
+        let restarts = k.run(&get("restarts", "{..restartCount}"))?;
+        ensure!(restarts == "1 1 1", "the containers were restarted {restarts} times");
+        k.run("-n fields wait --for=condition=Ready pod/probes --timeout=60s")?;
+        // Readiness probes go on while the pod stops.
+        k.run("-n fields delete pod probes --wait=false")?;
+        k.run("-n fields wait --for=condition=Ready=False pod/probes --timeout=60s")?;
+        k.run("-n fields delete pod probes --grace-period=1 --timeout=60s").map(drop)
+    })
+}
