@@ -214,6 +214,10 @@ fn more_machines(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     manual.follow(&hosts[1], ("docs/cluster.md", "Add a server", 1), &words)?;
     let status = eventually(LIMIT, || manual.follow(server, ("docs/cluster.md", "Add a server", 2), &[]))?;
     ensure!(status.contains("server-2"), "the servers are {status}");
+    let verdict =
+        eventually(LIMIT, || manual.follow(server, ("docs/upgrade.md", "When a server may be stopped", 0), &[]))?;
+    let verdict: serde_json::Value = serde_json::from_str(&verdict)?;
+    ensure!(verdict["mayStopOne"] == false, "two servers need each other, but the status is {verdict}");
     let token = manual.follow(server, ("docs/cluster.md", "Add an agent", 0), &[])?;
     let words = [("SERVER", address.as_str()), ("=TOKEN", &format!("={token}"))];
     manual.follow(&hosts[2], ("docs/cluster.md", "Add an agent", 1), &words)?;
