@@ -6,8 +6,7 @@ use std::collections::HashMap;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::pod::{PodExt as _, is_sidecar};
-use crate::restarts;
-use crate::runtime::{ContainerStatus, PodRuntimeStatus, State};
+use crate::runtime::{ContainerStatus, PodRuntimeStatus, State, restarts};
 
 /// The latest results of a container's probes; `None` until there is a result, and for probes that are not defined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

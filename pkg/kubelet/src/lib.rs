@@ -39,7 +39,6 @@ mod probes;
 mod recent;
 mod resize;
 mod resources;
-mod restarts;
 mod restores;
 mod runtime;
 mod server;

@@ -5,6 +5,7 @@ pub mod env;
 mod env_file;
 pub mod kill;
 pub mod observe;
+pub mod restarts;
 pub mod sandbox;
 pub mod security;
 pub mod start;
@@ -30,7 +31,7 @@ pub struct ContainerStatus {
     pub sandbox_id: String,
     pub state: State,
     pub restart_count: u32,
-    /// See [`crate::restarts`].
+    /// See [`restarts`].
     pub round: u32,
     pub hash: String,
     pub created_at: Option<Timestamp>,

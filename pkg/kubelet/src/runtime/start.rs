@@ -242,7 +242,7 @@ impl Session<'_> {
             pod: self.pod,
             container,
             restart_count,
-            round: crate::restarts::round(self.pod, self.status),
+            round: super::restarts::round(self.pod, self.status),
             image,
             environment,
             mounts,

@@ -76,7 +76,7 @@ pub fn compute(
 
 /// Whether all containers are being restarted; `None` if they never were.
 fn restarting(pod: &Pod, inputs: &Inputs<'_>) -> Option<Verdict> {
-    let round = crate::restarts::round(pod, inputs.runtime);
+    let round = crate::runtime::restarts::round(pod, inputs.runtime);
     if round == 0 {
         return None;
     }

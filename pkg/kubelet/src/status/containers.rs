@@ -7,8 +7,7 @@ use super::{Inputs, phase};
 use crate::actions::{Probed, should_restart};
 use crate::names::{self, reason};
 use crate::pod::{PodExt as _, is_sidecar};
-use crate::restarts;
-use crate::runtime::{ContainerStatus, State};
+use crate::runtime::{ContainerStatus, State, restarts};
 
 /// As if the container had been killed.
 const LOST_EXIT_CODE: i32 = 137;

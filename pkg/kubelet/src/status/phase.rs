@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 
 use super::Inputs;
 use crate::pod::{PodExt as _, is_sidecar};
-use crate::restarts;
+use crate::runtime::restarts;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
