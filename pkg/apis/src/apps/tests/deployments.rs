@@ -117,6 +117,13 @@ fn warnings() {
         &workload(),
         &[
             (
+                "spec.template.spec.terminationGracePeriodSeconds = -1",
+                &[
+                    "spec.template.spec.terminationGracePeriodSeconds: must be >= 0; negative values are invalid and will \
+             be treated as 1",
+                ],
+            ),
+            (
                 "metadata.name = a.b",
                 &["metadata.name: this is used in Pod names and hostnames, which can result in surprising behavior; \
              a DNS label is recommended: [must not contain dots]"],

@@ -297,11 +297,8 @@ fn what_creators_are_warned_of() {
              spec.containers[0].ports[1]",
                 ],
             ),
-            (
-                "spec.terminationGracePeriodSeconds = -1",
-                &["spec.terminationGracePeriodSeconds: must be >= 0; negative values are invalid and will be \
-             treated as 1"],
-            ),
+            // A pod gets 1 by default; only templates keep the value and the warning.
+            ("spec.terminationGracePeriodSeconds = -1", &[]),
             (
                 "spec.hostAliases = [{\"ip\":\"FE80::1\"}]",
                 &["spec.hostAliases[0].ip: IPv6 address \"FE80::1\" should be in RFC 5952 canonical format \
