@@ -4,10 +4,11 @@ use std::path::Path;
 
 use anyhow::ensure;
 
-/// Refusals that scenarios provoke: the scenario's name, and a part of the warning.
-const EXPECTED: &[(&str, &str)] = &[
-    // A node that boots starts its last known pods, and asks for their tokens. The test has deleted these pods.
-    ("clusters", "cannot create resource \\\"serviceaccounts/token\\\""),
+/// Refusals that scenarios provoke: the scenario's name, and parts of the warning. An empty name stands for all.
+const EXPECTED: &[(&str, &[&str])] = &[
+    // A node asks for the token of a pod that a test has just deleted by force, or while the node was off.
+    ("", &["/token\"", "no relationship found"]),
+    ("conformance", &["replicas-quota-exceeded/pods", "exceeded quota"]),
 ];
 
 /// Returns the warnings about refused writes in a log.
@@ -18,7 +19,8 @@ pub fn logged(log: &Path) -> Vec<String> {
 
 /// Fails unless the scenario expects all these warnings.
 pub fn check(scenario: &str, warnings: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
-    let is_expected = |line: &str| EXPECTED.iter().any(|(name, part)| *name == scenario && line.contains(part));
+    let expected = || EXPECTED.iter().filter(|(name, _)| name.is_empty() || *name == scenario);
+    let is_expected = |line: &str| expected().any(|(_, parts)| parts.iter().all(|part| line.contains(part)));
     let unexpected: Vec<String> = warnings.into_iter().filter(|line| !is_expected(line)).collect();
     ensure!(unexpected.is_empty(), "writes of loops were refused:\n{}", unexpected.join("\n"));
     Ok(())
