@@ -21,7 +21,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Memory limit for recent changes, which determines how far back watches and exact reads can start.
     pub history_bytes_max: usize,
-    /// How long recent changes are kept.
+    /// How long recent changes are kept. Kubernetes keeps them for five to ten minutes, and its conformance test expects
+    /// a continue token to have expired before the tenth minute ends.
     pub history_age_max: Duration,
     /// The largest object, in bytes of JSON.
     pub object_bytes_max: usize,
@@ -49,7 +50,7 @@ impl Config {
         Self {
             data_dir: data_dir.into(),
             history_bytes_max: 64 << 20,
-            history_age_max: Duration::from_secs(10 * 60),
+            history_age_max: Duration::from_secs(9 * 60),
             object_bytes_max: 3 << 19,
             write_timeout: Duration::from_secs(20),
             checkpoint_bytes: 16 << 20,

@@ -14,13 +14,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::node::{proc_field, rss_mb};
 use crate::report::Report;
 
-/// The store keeps its history for ten minutes, so memory is compared from a little later on.
+/// The store keeps its history for nine minutes, so memory is compared from a little later on.
 const WARM_MINUTES: usize = 12;
 
 #[derive(clap::Args)]
 pub struct Options {
     /// Length of the run. Events live for an hour, so their number is level only after that
-    #[arg(long, value_name = "COUNT", default_value_t = 60)]
+    #[arg(long, value_name = "COUNT", default_value_t = 80)]
     minutes: u64,
     /// Pods that are replaced each minute, if the machine is fast enough
     #[arg(long, value_name = "COUNT", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=6000))]
