@@ -39,7 +39,7 @@ pub const ALL: [Protocols; 5] = [
     Protocols {
         package: "device-plugin",
         folder: "device-plugin",
-        files: &["api.proto"],
+        files: &["api.proto", "pod-resources.proto"],
         configure: |builder| builder.btree_map("."),
     },
     Protocols {

@@ -49,10 +49,13 @@ impl Chain {
             Box::new(plugins::RuntimeClass::new(r())),
             Box::new(plugins::CertificateApproval::new(authorizer.clone())),
             Box::new(plugins::CertificateSigning::new(authorizer.clone())),
-            Box::new(plugins::ClusterTrustBundleAttest::new(authorizer)),
+            Box::new(plugins::ClusterTrustBundleAttest::new(authorizer.clone())),
             Box::new(plugins::CertificateSubjectRestriction),
             Box::new(plugins::DefaultIngressClass::new(r())),
             Box::new(plugins::PodTopologyLabels::new(r())),
+            Box::new(plugins::NodeDeclaredFeatureValidator(r())),
+            Box::new(plugins::PodResizeValidator(r())),
+            Box::new(plugins::ResourceClaimStatus(authorizer)),
         ];
         let enabled = |name: &str| !disabled.iter().any(|d| d == name);
         let quota = enabled(ResourceQuota::NAME).then(|| ResourceQuota::new(r()));

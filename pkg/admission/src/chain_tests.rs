@@ -44,6 +44,9 @@ fn the_order_is_upstreams() {
         "CertificateSubjectRestriction",
         "DefaultIngressClass",
         "PodTopologyLabels",
+        "NodeDeclaredFeatureValidator",
+        "PodResizeValidator",
+        "ResourceClaimStatus",
         "ResourceQuota",
     ];
     assert_eq!(chain(&[]).names(), golden);

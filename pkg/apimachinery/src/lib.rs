@@ -15,6 +15,7 @@ pub mod labels;
 pub mod managed;
 pub mod meta;
 pub mod metadata;
+pub mod node_features;
 pub mod node_selector;
 pub mod patch;
 pub mod quantity;

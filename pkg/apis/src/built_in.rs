@@ -138,7 +138,11 @@ impl Strategy for BuiltIn {
     }
 
     fn warnings(&self, new: &Object, old: Option<&Object>) -> Vec<String> {
-        (self.functions().warnings)(new, old)
+        let mut warnings = (self.functions().warnings)(new, old);
+        if let Some(type_) = Type::lookup(self.0.group, self.0.storage_version, self.0.kind) {
+            crate::support::warn(type_, new, &mut warnings);
+        }
+        warnings
     }
 
     fn has_generation(&self) -> bool {

@@ -38,6 +38,7 @@ mod policy;
 mod rbac;
 mod scheduling;
 mod storage;
+mod support;
 mod workload;
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! It must not know Kubernetes objects. Start reading at [`task`].
 
 pub mod clock;
+pub mod http;
 mod listener;
 pub mod logging;
 pub mod metrics;

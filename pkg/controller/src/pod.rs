@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 use client::Shared;
 use compact_str::CompactString;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use k8s_openapi::api::core::v1::{ObjectReference, Toleration};
 use serde::Deserialize;
 
@@ -35,6 +36,8 @@ pub struct SlimPod {
     pub tolerations: Arc<[Toleration]>,
     /// PersistentVolumeClaims of its volumes.
     pub claims: Box<[PodClaim]>,
+    /// Its own volumes that a CSI driver must attach, such as `awsElasticBlockStore`.
+    pub disks: Box<[PersistentVolumeSpec]>,
     /// ResourceClaims, also the one for extended resources.
     pub device_claims: Box<[DeviceClaim]>,
     /// Named container ports: name, number, protocol.

@@ -10,6 +10,14 @@ pub struct Error {
     pub message: String,
 }
 
+impl Error {
+    /// Whether the call has failed for certain. Otherwise the driver may still be working on it.
+    pub fn is_final(&self) -> bool {
+        use Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable};
+        !matches!(self.code, Cancelled | DeadlineExceeded | Unavailable | ResourceExhausted | Aborted)
+    }
+}
+
 impl From<tonic::Status> for Error {
     fn from(status: tonic::Status) -> Self {
         // A plugin that died during a call may succeed once it is back; it did not answer `Unknown`.

@@ -27,6 +27,8 @@ pub enum Failure {
     TooComplex,
     /// A claim, a class or a pool is at fault.
     Fault(String),
+    /// A selector failed on a device. Its author must learn that, even if another node would do.
+    Selector(String),
 }
 
 /// In upstream's words.
@@ -35,7 +37,7 @@ impl fmt::Display for Failure {
         match self {
             Self::NoDevices => f.write_str("cannot allocate all claims"),
             Self::TooComplex => f.write_str("timed out trying to allocate devices"),
-            Self::Fault(why) => f.write_str(why),
+            Self::Fault(why) | Self::Selector(why) => f.write_str(why),
         }
     }
 }

@@ -231,7 +231,7 @@ impl<'a> Search<'a> {
         let mut is_selected = true;
         for selector in &ask.selectors {
             is_selected = is_true(&selector.program, device).map_err(|why| {
-                Failure::Fault(format!("{} on device {}: CEL runtime error: {why}", selector.place, device.id))
+                Failure::Selector(format!("{} on device {}: CEL runtime error: {why}", selector.place, device.id))
             })?;
             if !is_selected {
                 break;

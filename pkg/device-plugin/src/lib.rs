@@ -33,6 +33,12 @@ pub mod v1beta1 {
     include!("generated/v1beta1.rs");
 }
 
+/// The messages of the socket that lists the devices of pods, generated from `api/device-plugin/pod-resources.proto`.
+#[allow(clippy::all, rust_2018_idioms, missing_docs)]
+pub mod pod_resources {
+    include!("generated/v1.rs");
+}
+
 /// Serves gRPC on a socket until the listener fails. Dropping this ends all connections.
 pub async fn serve<S>(listener: UnixListener, service: S) -> io::Error
 where

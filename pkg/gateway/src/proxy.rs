@@ -73,8 +73,7 @@ impl Proxy {
     }
 
     pub async fn handle(&self, request: Request<Incoming>, origin: &Origin) -> Response<ResponseBody> {
-        // hyper leaves the body out by itself only for HTTP/1.
-        let is_head = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+        let is_head = component_base::http::needs_empty_body(&request);
         let response = self.respond(request, origin).await;
         if is_head { response.map(|_| ResponseBody::default()) } else { response }
     }

@@ -26,6 +26,7 @@ pub enum KillReason {
     LivenessProbe,
     StartupProbe,
     RestartAll,
+    Resize,
     Unknown,
 }
 
@@ -53,6 +54,17 @@ pub struct PodActions {
 impl PodActions {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Adds the restart of a running container whose new resources require one, unless it is stopped anyway.
+    pub fn restart_for_resize(&mut self, pod: &Pod, id: String, name: String) {
+        if self.kill_pod || self.kill.iter().any(|kill| kill.id == id) {
+            return;
+        }
+        let is_init = pod.init_containers().iter().any(|container| container.name == name);
+        if is_init { &mut self.start_init } else { &mut self.start }.push(name.clone());
+        let message = format!("Container {name} resize requires restart");
+        self.kill.push(Kill { id, name, reason: KillReason::Resize, message });
     }
 
     /// Whether this plan starts a container that `before` did not.

@@ -184,7 +184,7 @@ impl ImageGc {
             if now.duration_since(first) < kubelet.config.image_gc.min_age {
                 continue;
             }
-            kubelet.images.service().remove_image(&image.id).await?;
+            kubelet.images.remove(&image.id).await?;
             tracing::info!(image = image.id, tags = ?image.repo_tags, size = image.size, "removed unused image");
             freed += image.size;
         }

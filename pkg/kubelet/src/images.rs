@@ -1,9 +1,12 @@
 //! Pulls images according to their policy: in parallel, each only once, with a growing delay after failures.
 
+mod credentials;
+mod records;
+
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 
-use base64::Engine as _;
 use cri::{ImageService, v1};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -12,6 +15,8 @@ use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use self::credentials::credentials;
+use self::records::{Credential, Records};
 use crate::backoff::Backoff;
 use crate::names::reason;
 use crate::pod::PodExt as _;
@@ -48,6 +53,7 @@ pub struct Images {
     failures: Mutex<HashMap<String, (Timestamp, String)>>,
     backoff: Backoff,
     slots: Arc<Semaphore>,
+    records: Records,
 }
 
 /// Reports the progress of a pull in Events.
@@ -60,7 +66,7 @@ pub trait PullObserver: Send + Sync {
 }
 
 impl Images {
-    pub fn new(service: Arc<dyn ImageService>) -> Arc<Self> {
+    pub fn new(service: Arc<dyn ImageService>, root_dir: &Path) -> Arc<Self> {
         let slots = Arc::new(Semaphore::new(PARALLEL_PULLS));
         Arc::new(Self {
             service,
@@ -68,11 +74,17 @@ impl Images {
             failures: Mutex::default(),
             backoff: Backoff::kubernetes(),
             slots,
+            records: Records::open(root_dir),
         })
     }
 
     pub fn service(&self) -> &Arc<dyn ImageService> {
         &self.service
+    }
+
+    /// Removes an image from the node.
+    pub async fn remove(&self, id: &str) -> Result<(), cri::Error> {
+        self.service.remove_image(id).await.inspect(|()| self.records.removed(id))
     }
 
     /// The delay before the next pull, if the last one failed.
@@ -112,6 +124,8 @@ impl Images {
             Ok(present) => present,
             Err(error) => return failed("ImageInspectError", format!("Failed to inspect image \"{name}\": {error}")),
         };
+        let credentials = credentials(&image, secrets);
+        let present = present.filter(|found| self.records.allow(&image, &found.id, &credentials));
         let policy = container.image_pull_policy.as_deref().unwrap_or_else(|| default_policy(name));
         match (policy, present) {
             ("Never", None) => {
@@ -123,7 +137,7 @@ impl Images {
                 observer.present(name);
                 Outcome::Present(image)
             }
-            _ => self.pull(name, &image, &key, secrets, sandbox, observer, done),
+            _ => self.pull(name, &image, &key, credentials, sandbox, observer, done),
         }
     }
 
@@ -133,7 +147,7 @@ impl Images {
         name: &str,
         image: &str,
         key: &str,
-        secrets: &[Arc<Secret>],
+        credentials: Vec<Credential>,
         sandbox: &v1::PodSandboxConfig,
         observer: &Arc<dyn PullObserver>,
         done: impl Fn() + Send + 'static,
@@ -147,16 +161,15 @@ impl Images {
             return failed(reason::IMAGE_PULL_BACKOFF, format!("Back-off pulling image \"{name}\": {error}"));
         }
         observer.pulling(name);
-        let (service, slots, observer) = (self.service.clone(), self.slots.clone(), observer.clone());
-        let credentials = credentials(image, secrets);
+        let (images, observer) = (self.clone(), observer.clone());
         let (owned_name, owned_image, sandbox) = (name.to_owned(), image.to_owned(), sandbox.clone());
         let pull: BoxFuture<'static, Result<String, PullError>> = async move {
-            let _slot = slots.acquire().await.map_err(|_| PullError::Closed)?;
+            let _slot = images.slots.acquire().await.map_err(|_| PullError::Closed)?;
             let started = std::time::Instant::now();
-            let result = pull_with(&*service, &owned_image, credentials, &sandbox).await.map_err(Arc::new);
+            let result = images.pull_with(&owned_image, &credentials, &sandbox).await.map_err(Arc::new);
             match &result {
                 Ok(reference) => {
-                    let size = service.image_status(reference).await.ok().flatten().map_or(0, |i| i.size);
+                    let size = images.service.image_status(reference).await.ok().flatten().map_or(0, |i| i.size);
                     observer.pulled(&owned_name, started.elapsed(), size);
                 }
                 Err(error) => observer.failed(&owned_name, &format!("Failed to pull image \"{owned_name}\": {error}")),
@@ -171,6 +184,41 @@ impl Images {
             done();
         });
         Outcome::Pulling
+    }
+
+    /// Tries each matching credential, or none if there are none, and records the one that works.
+    async fn pull_with(
+        &self,
+        image: &str,
+        credentials: &[Credential],
+        sandbox: &v1::PodSandboxConfig,
+    ) -> Result<String, cri::Error> {
+        let mut untried = credentials.iter();
+        let mut credential = untried.next();
+        // A failed pull must not lock pods out of an image that was imported.
+        let is_new = credential.is_some() && self.service.image_status(image).await?.is_none();
+        if is_new {
+            self.records.begin(image);
+        }
+        loop {
+            let auth = credential.map(|credential| credential.auth.clone());
+            let error = match self.service.pull_image(image, auth, Some(sandbox.clone())).await {
+                Ok(reference) => {
+                    if let Some(found) = self.service.image_status(image).await? {
+                        self.records.pulled(image, &found.id, credential);
+                    }
+                    return Ok(reference);
+                }
+                Err(error) => error,
+            };
+            credential = untried.next();
+            if credential.is_none() {
+                if is_new && matches!(self.service.image_status(image).await, Ok(None)) {
+                    self.records.failed(image);
+                }
+                return Err(error);
+            }
+        }
     }
 
     async fn finished(&self, key: &str, name: &str, image: &str, result: Result<String, PullError>) -> Outcome {
@@ -213,24 +261,6 @@ fn failure_key(pod: &Pod, image: &str) -> String {
     format!("{}/{image}", pod.uid())
 }
 
-/// Tries each matching credential, or none if there are none.
-async fn pull_with(
-    service: &dyn ImageService,
-    image: &str,
-    credentials: Vec<v1::AuthConfig>,
-    sandbox: &v1::PodSandboxConfig,
-) -> Result<String, cri::Error> {
-    let mut credentials = credentials.into_iter();
-    let mut outcome = service.pull_image(image, credentials.next(), Some(sandbox.clone())).await;
-    for next in credentials {
-        if outcome.is_ok() {
-            break;
-        }
-        outcome = service.pull_image(image, Some(next), Some(sandbox.clone())).await;
-    }
-    outcome
-}
-
 /// `IfNotPresent`, but `Always` for `:latest` or no tag. (The API server sets this default; static pods lack it.)
 fn default_policy(image: &str) -> &'static str {
     let last = image.rsplit('/').next().unwrap_or_default();
@@ -257,72 +287,8 @@ pub fn normalize(name: &str) -> Option<String> {
     if name.contains('@') || last.contains(':') { Some(name.to_owned()) } else { Some(format!("{name}:latest")) }
 }
 
-/// The registry of an image.
-fn registry(image: &str) -> &str {
-    match image.split_once('/') {
-        Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
-        _ => "docker.io",
-    }
-}
-
-/// The credentials in the pull secrets that match the image's registry, most specific first.
-pub fn credentials(image: &str, secrets: &[Arc<Secret>]) -> Vec<v1::AuthConfig> {
-    let mut found: Vec<(usize, v1::AuthConfig)> = Vec::new();
-    for secret in secrets {
-        let data = secret.data.clone().unwrap_or_default();
-        let modern = data.get(".dockerconfigjson").and_then(|d| serde_json::from_slice::<serde_json::Value>(&d.0).ok());
-        let old = data.get(".dockercfg").and_then(|d| serde_json::from_slice::<serde_json::Value>(&d.0).ok());
-        let auths = modern.and_then(|m| m.get("auths").cloned()).or(old);
-        for (server, entry) in auths.as_ref().and_then(serde_json::Value::as_object).into_iter().flatten() {
-            if matches_registry(server, image) {
-                found.push((server.len(), auth_config(entry)));
-            }
-        }
-    }
-    found.sort_by_key(|(specific, _)| std::cmp::Reverse(*specific));
-    found.into_iter().map(|(_, auth)| auth).collect()
-}
-
-fn matches_registry(server: &str, image: &str) -> bool {
-    let server = server.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
-    let server = server.trim_end_matches("/v1").trim_end_matches("/v2");
-    let (host, path) = server.split_once('/').unwrap_or((server, ""));
-    let target = registry(image);
-    let hub = ["docker.io", "index.docker.io", "registry-1.docker.io"];
-    let same_host = host == target || hub.contains(&host) && hub.contains(&target) || wildcard(host, target);
-    let rest = image.strip_prefix(target).unwrap_or(image).trim_start_matches('/');
-    same_host && rest.starts_with(path)
-}
-
-/// `*.example.com` matches exactly one more label.
-fn wildcard(pattern: &str, host: &str) -> bool {
-    match (pattern.strip_prefix("*."), host.split_once('.')) {
-        (Some(suffix), Some((_, rest))) => suffix == rest,
-        _ => false,
-    }
-}
-
-fn auth_config(entry: &serde_json::Value) -> v1::AuthConfig {
-    let text = |key: &str| entry.get(key).and_then(serde_json::Value::as_str).unwrap_or_default().to_owned();
-    let mut auth = v1::AuthConfig {
-        username: text("username"),
-        password: text("password"),
-        identity_token: text("identitytoken"),
-        registry_token: text("registrytoken"),
-        ..Default::default()
-    };
-    let decoded = base64::engine::general_purpose::STANDARD.decode(text("auth")).unwrap_or_default();
-    if let Some((user, password)) = std::str::from_utf8(&decoded).ok().and_then(|pair| pair.split_once(':')) {
-        auth.username = user.to_owned();
-        auth.password = password.to_owned();
-    }
-    auth
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -340,25 +306,5 @@ mod tests {
             assert_eq!(normalize(name).as_deref(), normalized, "{name}");
             assert_eq!(default_policy(name), policy, "{name}");
         }
-    }
-
-    #[test]
-    fn credentials_fit_the_registry() {
-        let auths = json!({"auths": {
-            "reg.example.com": {"auth": "dTpw"},
-            "reg.example.com/team": {"username": "t", "password": "q"},
-            "https://index.docker.io/v1/": {"username": "hub"},
-            "*.example.org": {"username": "wild"},
-        }});
-        let data = base64::engine::general_purpose::STANDARD.encode(auths.to_string());
-        let secret: Secret = serde_json::from_value(json!({"data": {".dockerconfigjson": data}})).expect("a secret");
-        let users = |image: &str| {
-            credentials(image, &[Arc::new(secret.clone())]).into_iter().map(|a| a.username).collect::<Vec<_>>()
-        };
-        assert_eq!(users("reg.example.com/team/app:1"), ["t", "u"]);
-        assert_eq!(users("reg.example.com/other:1"), ["u"]);
-        assert_eq!(users("busybox:1"), ["hub"]);
-        assert_eq!(users("x.example.org/a"), ["wild"]);
-        assert!(users("quay.io/a").is_empty());
     }
 }

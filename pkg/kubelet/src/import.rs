@@ -133,6 +133,11 @@ pub async fn folder(containerd: &Containerd, images: &Arc<dyn ImageService>, fol
         if let Some(record) = before
             && all_present(containerd, &record.names).await
         {
+            for name in &record.names {
+                if let Err(error) = name_by_id(containerd, &**images, name).await {
+                    tracing::warn!(name, %error, "cannot prepare an imported image for use as a volume");
+                }
+            }
             continue;
         }
         let started = std::time::Instant::now();
@@ -193,8 +198,20 @@ pub async fn one(containerd: &Containerd, images: &Arc<dyn ImageService>, path: 
     write(containerd, contents.parts, &contents.names, false).await?;
     for name in &names {
         wait_visible(&**images, name).await;
+        name_by_id(containerd, &**images, name).await?;
     }
     Ok(names)
+}
+
+/// Gives an image its id as a second name, as a pull does. containerd finds the image of a volume by that name.
+async fn name_by_id(containerd: &Containerd, images: &dyn ImageService, name: &str) -> Result<(), Error> {
+    let (Some(image), Some(target)) = (images.image_status(name).await?, containerd.image(name).await?) else {
+        return Ok(());
+    };
+    if containerd.image(&image.id).await?.is_none() {
+        containerd.put_image(&image.id, &target, cri_image_labels(false)).await?;
+    }
+    Ok(())
 }
 
 /// The full name as stored by containerd and CRI: with the registry and, for Docker's official images, `library/`.

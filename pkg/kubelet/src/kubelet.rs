@@ -31,6 +31,7 @@ use crate::pleg::Pleg;
 use crate::pod::PodExt as _;
 use crate::probes::Probes;
 use crate::recent::Answers;
+use crate::resize::Allocations;
 use crate::status::manager::Statuses;
 use crate::userns::{self, UserNamespaceError, UserNamespaces};
 use crate::volumes::tokens::Tokens;
@@ -62,6 +63,7 @@ pub struct Kubelet {
     pub pleg: Arc<Pleg>,
     pub machine: Machine,
     pub crash_backoff: Backoff,
+    pub allocations: Allocations,
     pub checkpoint: Option<Checkpoint>,
     /// The static pods, for which mirror pods are maintained.
     pub static_pods: tokio::sync::watch::Sender<Vec<Arc<Pod>>>,
@@ -194,12 +196,19 @@ impl Kubelet {
         Ok(value)
     }
 
-    /// The pods that use the node's resources, except the one with the uid `except`.
+    /// The pods that use the node's resources, except the one with the uid `except`, with the amounts that they may use.
     pub fn active_pods(&self, except: &str) -> Vec<Arc<Pod>> {
         let workers = self.workers.lock();
-        let others = workers.iter().filter(|(uid, _)| uid.as_str() != except).map(|(_, handle)| handle.pod());
+        let others = workers.iter().filter(|(uid, handle)| uid.as_str() != except && !handle.ended().is_cancelled());
         // A pod that is not accepted yet uses nothing.
-        others.filter(|pod| !pod.is_terminal() && self.statuses.is_accepted(pod)).collect()
+        let active =
+            others.map(|(_, handle)| handle.pod()).filter(|pod| !pod.is_terminal() && self.statuses.is_accepted(pod));
+        active.map(|pod| self.allocations.accepted(&pod)).collect()
+    }
+
+    /// Wakes the pods whose resizes wait for room, because the one with this uid may have made some.
+    pub fn retry_resizes(&self, uid: &str) {
+        self.allocations.deferred().iter().filter(|other| *other != uid).for_each(|other| self.notify(other));
     }
 
     /// Sets the CPU weight of all burstable pods together from the sum of their requests.

@@ -27,6 +27,7 @@ mod images;
 mod import;
 mod kubelet;
 mod logs;
+mod metrics;
 mod mirror;
 mod names;
 mod node;
@@ -35,6 +36,7 @@ pub mod pause;
 mod pleg;
 mod pod;
 pub mod pod_network;
+mod pod_resources;
 mod probes;
 mod recent;
 mod resize;
@@ -151,7 +153,7 @@ fn build(
     let csi = volumes::Csi::new(drivers.clone(), &config, informers.clone(), folders.clone());
     let volumes = volumes::Plugins::new(folders.clone()).with(csi);
     let kubelet = Arc::new(kubelet::Kubelet {
-        images: images::Images::new(images),
+        images: images::Images::new(images, &config.root_dir),
         services: informers.as_ref().map(|i| i.get(client::Scope::all())),
         node: informers.as_ref().map(|i| i.get(node_scope)),
         user_namespaces: userns::UserNamespaces::new(folders),
@@ -165,6 +167,7 @@ fn build(
         statuses: status::manager::Statuses::new(server, shutdown.clone()),
         pleg: Arc::new(pleg::Pleg::default()),
         crash_backoff: backoff::Backoff::kubernetes(),
+        allocations: resize::Allocations::default(),
         checkpoint: config.client.is_some().then_some(checkpoint),
         static_pods: tokio::sync::watch::Sender::default(),
         workers: parking_lot::Mutex::default(),
@@ -215,6 +218,8 @@ fn start_loops(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
     start_loop("kubelet-eviction", kubelet, eviction::run);
     start_loop("kubelet-clock", kubelet, follow_clock);
     start_loop("kubelet-plugins", kubelet, drivers::run);
+    start_loop("kubelet-pod-resources", kubelet, pod_resources::run);
+    start_loop("kubelet-unstage", kubelet, drivers::retry_unstaging);
     start_loop("kubelet-absent-drivers", kubelet, |kubelet| {
         claims::run(kubelet.claims.clone(), kubelet.config.node_name.clone())
     });

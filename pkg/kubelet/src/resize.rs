@@ -1,5 +1,7 @@
 //! In-place resizing: remembers the resources of each running container and compares them with the spec. Changes are
-//! applied in place, or by a restart if the container requires it.
+//! applied in place, or by a restart if the container requires it. [`Allocations`] decides whether the node has room.
+
+mod allocations;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,8 @@ use crate::pod::PodExt as _;
 use crate::resources;
 use crate::runtime::{PodRuntimeStatus, State};
 
+pub use allocations::{Allocations, Pending};
+
 /// Stands for the pod as a whole among the ids of containers.
 const POD: &str = "pod";
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
@@ -18,6 +22,7 @@ const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 #[derive(Clone, Debug, Default)]
 pub struct Given {
     path: PathBuf,
+    /// Under `<id>/pod`: the resources of the whole pod when that container got its own.
     by_id: BTreeMap<String, ResourceRequirements>,
 }
 
@@ -28,6 +33,17 @@ pub enum Change {
     Restart { id: String, name: String },
 }
 
+/// The state of a pod's resize, for its conditions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// The node has not accepted the spec's resources.
+    pub pending: Option<Pending>,
+    /// The node has accepted resources that the containers do not have yet.
+    pub is_under_way: bool,
+    /// The reason why the last attempt to apply them failed.
+    pub error: Option<String>,
+}
+
 impl Given {
     pub fn load(pod_folder: &Path) -> Self {
         let path = pod_folder.join("resources.json");
@@ -35,12 +51,19 @@ impl Given {
         Self { path, by_id }
     }
 
-    pub fn set(&mut self, id: &str, wanted: Option<&ResourceRequirements>) {
-        let wanted = wanted.cloned().unwrap_or_default();
-        if self.by_id.get(id) == Some(&wanted) {
-            return;
-        }
-        self.by_id.insert(id.to_owned(), wanted);
+    /// Records that the container with this id has the resources of the spec.
+    pub fn set(&mut self, id: &str, pod: &Pod, container: &Container) {
+        self.by_id.insert(id.to_owned(), container.resources.clone().unwrap_or_default());
+        self.by_id.insert(format!("{id}/{POD}"), pod.pod_spec().resources.clone().unwrap_or_default());
+        self.save();
+    }
+
+    pub fn set_pod(&mut self, pod: &Pod) {
+        self.by_id.insert(POD.to_owned(), pod.pod_spec().resources.clone().unwrap_or_default());
+        self.save();
+    }
+
+    fn save(&self) {
         let written = serde_json::to_vec(&self.by_id).map_err(std::io::Error::other);
         if let Err(error) = written.and_then(|text| std::fs::write(&self.path, text)) {
             tracing::debug!(path = %self.path.display(), %error, "cannot save the resources of containers");
@@ -56,32 +79,34 @@ impl Given {
         self.get(POD).filter(|given| **given != ResourceRequirements::default())
     }
 
-    pub fn set_pod(&mut self, pod: &Pod) {
-        self.set(POD, pod.pod_spec().resources.as_ref());
+    /// The pod with the resources that are in force.
+    pub fn in_force(&self, pod: &Pod, status: &PodRuntimeStatus) -> Pod {
+        let of = |container: &Container| self.get(&status.find(&container.name)?.id).cloned();
+        with_resources(pod, self.get(POD).cloned(), of)
     }
 
     /// Whether the resources of the pod as a whole differ from the spec.
     pub fn pod_differs(&self, pod: &Pod) -> bool {
         let wanted = pod.pod_spec().resources.as_ref();
-        self.get(POD).is_some_and(|given| RESIZABLE.iter().any(|name| differs(given, wanted, name)))
+        self.get(POD).is_some_and(|given| RESIZABLE.iter().any(|name| differs(Some(given), wanted, name)))
     }
 
     /// Whether a container has the pod's limit of a resource, and that has changed.
-    fn inherits_change(&self, pod: &Pod, container: &Container, name: &str) -> bool {
+    fn inherits_change(&self, id: &str, pod: &Pod, container: &Container, name: &str) -> bool {
         let limit = |whole: Option<&ResourceRequirements>| whole?.limits.as_ref()?.get(name).map(resources::milli);
-        !resources::limits(container).contains_key(name)
-            && limit(self.of_pod()) != limit(pod.pod_spec().resources.as_ref())
+        let then = self.get(&format!("{id}/{POD}")).or(self.get(POD));
+        !resources::limits(container).contains_key(name) && limit(then) != limit(pod.pod_spec().resources.as_ref())
     }
 
     /// Removes containers that are gone, and adds those that were started before their resources were recorded.
     pub fn follow(&mut self, pod: &Pod, status: &PodRuntimeStatus) {
-        self.by_id.retain(|id, _| id == POD || status.by_id(id).is_some());
+        self.by_id.retain(|key, _| key == POD || key.split('/').next().and_then(|id| status.by_id(id)).is_some());
         self.by_id.entry(POD.to_owned()).or_insert_with(|| pod.pod_spec().resources.clone().unwrap_or_default());
         for container in pod.all_containers() {
             if let Some(found) = status.find(&container.name).filter(|c| c.state == State::Running)
                 && !self.by_id.contains_key(&found.id)
             {
-                self.set(&found.id, container.resources.as_ref());
+                self.set(&found.id, pod, container);
             }
         }
     }
@@ -92,12 +117,11 @@ impl Given {
         for container in pod.all_containers() {
             let Some(found) = status.find(&container.name).filter(|c| c.state == State::Running) else { continue };
             let Some(given) = self.get(&found.id) else { continue };
-            let changed: Vec<&str> = RESIZABLE
-                .into_iter()
-                .filter(|name| {
-                    differs(given, container.resources.as_ref(), name) || self.inherits_change(pod, container, name)
-                })
-                .collect();
+            let has_changed = |name: &&str| {
+                differs(Some(given), container.resources.as_ref(), name)
+                    || self.inherits_change(&found.id, pod, container, name)
+            };
+            let changed: Vec<&str> = RESIZABLE.into_iter().filter(has_changed).collect();
             if changed.is_empty() {
                 continue;
             }
@@ -109,15 +133,41 @@ impl Given {
     }
 }
 
+/// A copy of the pod with other resources. `None` keeps those of the spec.
+fn with_resources(
+    pod: &Pod,
+    whole: Option<ResourceRequirements>,
+    of: impl Fn(&Container) -> Option<ResourceRequirements>,
+) -> Pod {
+    let mut pod = pod.clone();
+    let Some(spec) = &mut pod.spec else { return pod };
+    if let Some(whole) = whole {
+        spec.resources = Some(whole).filter(|whole| *whole != ResourceRequirements::default());
+    }
+    for container in spec.init_containers.iter_mut().flatten().chain(&mut spec.containers) {
+        if let Some(resources) = of(container) {
+            container.resources = Some(resources);
+        }
+    }
+    pod
+}
+
+/// Whether two versions of a pod ask for the same amounts.
+fn is_same_size(one: &Pod, other: &Pod) -> bool {
+    let containers = one.all_containers().zip(other.all_containers()).map(|(a, b)| (&a.resources, &b.resources));
+    let mut pairs = containers.chain([(&one.pod_spec().resources, &other.pod_spec().resources)]);
+    pairs.all(|(a, b)| !RESIZABLE.iter().any(|name| differs(a.as_ref(), b.as_ref(), name)))
+}
+
 fn policy<'a>(container: &'a Container, resource: &str) -> &'a str {
     let policies = container.resize_policy.iter().flatten();
     policies.into_iter().find(|p| p.resource_name == resource).map_or("NotRequired", |p| p.restart_policy.as_str())
 }
 
-fn differs(given: &ResourceRequirements, wanted: Option<&ResourceRequirements>, name: &str) -> bool {
-    let amount = |list: Option<&resources::List>| list.and_then(|l| l.get(name)).map(resources::milli);
-    amount(given.requests.as_ref()) != amount(wanted.and_then(|w| w.requests.as_ref()))
-        || amount(given.limits.as_ref()) != amount(wanted.and_then(|w| w.limits.as_ref()))
+fn differs(one: Option<&ResourceRequirements>, other: Option<&ResourceRequirements>, name: &str) -> bool {
+    let amount = |list: &Option<resources::List>| list.as_ref()?.get(name).map(resources::milli);
+    let amounts = |of: Option<&ResourceRequirements>| of.map(|of| (amount(&of.requests), amount(&of.limits)));
+    amounts(one).unwrap_or_default() != amounts(other).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -169,5 +219,7 @@ mod tests {
         given.follow(&pod("2Mi"), &status);
         assert!(!given.pod_differs(&pod("2Mi")) && given.pod_differs(&pod("3Mi")));
         assert_eq!(given.changes(&pod("3Mi"), &status), [Change::InPlace { id: "a-id".into(), name: "a".into() }]);
+        given.set("a-id", &pod("3Mi"), &pod("3Mi").containers()[0]);
+        assert_eq!(given.changes(&pod("3Mi"), &status), [], "although the pod's own limit is still the old one");
     }
 }

@@ -77,6 +77,19 @@ pub fn pod_request_milli(spec: &PodSpec, resource: &str) -> i64 {
     }
 }
 
+/// All requests of the pod as a whole.
+pub fn pod_requests(spec: &PodSpec) -> List {
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten()).map(requests);
+    let whole = spec.resources.iter().filter_map(|whole| whole.requests.clone());
+    let named: List = containers.chain(whole).chain(spec.overhead.clone()).flatten().collect();
+    let total = |(name, sample): (String, Quantity)| {
+        let sum =
+            apimachinery::quantity::Quantity::from_milli(pod_request_milli(spec, &name), parse(&sample)?.format());
+        Some((name, Quantity(sum.to_string())))
+    };
+    named.into_iter().filter_map(total).collect()
+}
+
 fn containers_request_milli(spec: &PodSpec, resource: &str) -> i64 {
     pod_total_milli(spec, resource, |c| requests(c).get(resource).or(limits(c).get(resource)).map(milli)).0
 }

@@ -5,6 +5,8 @@ mod error;
 mod lifecycle;
 mod resize;
 #[cfg(test)]
+mod resize_tests;
+#[cfg(test)]
 mod restart_tests;
 mod sync;
 #[cfg(test)]
@@ -24,7 +26,7 @@ use crate::failures::warn_once;
 use crate::kubelet::Kubelet;
 use crate::objects::Objects;
 use crate::pod::PodExt as _;
-use crate::resize::Given;
+use crate::resize::{Given, Progress};
 use crate::runtime::PodRuntimeStatus;
 use crate::status::{PodFailure, Waiting};
 use crate::volumes::PodVolumes;
@@ -88,7 +90,8 @@ impl Handle {
             given: Given::load(&kubelet.folders().pod(pod.uid())),
             volumes: PodVolumes::default(),
             recursive_read_only: false,
-            resize_pending: None,
+            resize: Progress::default(),
+            starting: Arc::default(),
         };
         if pod.is_deleting() {
             handle.stop.cancel();
@@ -199,9 +202,11 @@ struct Worker {
     wake_at: Option<Instant>,
     /// The number of consecutive failed syncs.
     failures: u32,
-    /// The resources of running containers, and the reason why a resize is pending.
+    /// The resources of running containers.
     given: Given,
-    resize_pending: Option<Waiting>,
+    resize: Progress,
+    /// Held while the runtime starts a container.
+    starting: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The delay after a failed sync (the runtime is unavailable, a volume is not ready), which grows with each failure.
@@ -244,6 +249,9 @@ impl Worker {
         }
         self.terminate().await;
         self.ended.cancel();
+        let uid = self.desired.lock().pod.uid().to_owned();
+        self.kubelet.allocations.leave(&uid);
+        self.kubelet.retry_resizes(&uid);
         self.wait_for_deletion().await;
         self.clean_up(interrupted).await;
     }
@@ -291,7 +299,7 @@ impl Worker {
             probes: &probes,
             waiting: &self.waiting,
             given: &self.given,
-            resize_pending: self.resize_pending.as_ref(),
+            resize: &self.resize,
             failure: self.failure.as_ref(),
             rejected: self.failure.is_some() && !self.admitted && self.runtime.sandboxes.is_empty(),
             node_ips: &self.kubelet.config.node_ips,
@@ -302,7 +310,9 @@ impl Worker {
             finished,
             now: Timestamp::now(),
         };
-        self.status = crate::status::generate(pod, &inputs);
+        let status = crate::status::generate(pod, &inputs);
+        crate::metrics::count_terminations(&self.status, &status);
+        self.status = status;
         self.kubelet.statuses.set(pod, self.status.clone());
     }
 }

@@ -125,6 +125,23 @@ pub async fn clear(stale: &BTreeSet<Stale>) {
     }
 }
 
+/// Raises two settings to kube-proxy's values. With the kernel's, a half-closed connection loses its translation after a
+/// minute, and a small machine runs out of entries.
+pub fn raise_limits() {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    for (name, least) in
+        [("nf_conntrack_tcp_timeout_close_wait", 3600), ("nf_conntrack_max", (32_768 * cores).max(131_072))]
+    {
+        let path = format!("/proc/sys/net/netfilter/{name}");
+        let present = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<usize>().ok());
+        if present.is_some_and(|present| (1..least).contains(&present))
+            && let Err(error) = std::fs::write(&path, least.to_string())
+        {
+            tracing::info!(%error, "cannot raise net.netfilter.{name} to {least}");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,7 +24,7 @@ pub mod types;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use client::Informers;
+use client::{Informers, Scope};
 use component_base::Shutdown;
 use families::PerFamily;
 use ipnet::IpNet;
@@ -56,5 +56,11 @@ pub struct Config {
 /// Keeps the node's rules in sync with the cluster's Services until `shutdown`.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let health = config.health.clone();
-    sync::run(config, shutdown).await.inspect_err(|error| drop(health.send_replace(Some(Err(error.to_string())))))
+    // The ports are closed when this attempt ends, so that the next one can have them.
+    let attempt = shutdown.child();
+    let nodes = config.informers.get(Scope::object("", &config.node_name));
+    health::serve_own(health.subscribe(), nodes.store(), config.node_name.clone(), &attempt);
+    let outcome = sync::run(config, attempt.clone()).await;
+    attempt.trigger();
+    outcome.inspect_err(|error| drop(health.send_replace(Some(Err(error.to_string())))))
 }

@@ -196,7 +196,10 @@ impl Proxy {
                 return self.retry;
             }
             self.retry = RETRY_MIN;
-            self.report(Ok(()));
+            if self.report(Ok(())) {
+                // The kernel has these settings only once rules have loaded its connection tracking.
+                conntrack::raise_limits();
+            }
             metrics::SYNC_SECONDS.observe(started.elapsed().as_secs_f64());
             tracing::debug!(changed, bytes = script.len(), elapsed = ?started.elapsed(), "synced rules");
         }

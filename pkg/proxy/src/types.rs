@@ -153,7 +153,27 @@ pub struct EndpointPort {
 #[serde(default)]
 pub struct Node {
     pub metadata: Metadata,
+    pub spec: NodeSpec,
     pub status: NodeStatus,
+}
+
+impl Node {
+    /// Whether the cluster autoscaler is about to remove the node.
+    pub fn is_leaving(&self) -> bool {
+        self.spec.taints.iter().any(|taint| taint.key == "ToBeDeletedByClusterAutoscaler")
+    }
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct NodeSpec {
+    pub taints: Vec<Taint>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Taint {
+    pub key: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -90,9 +90,6 @@ impl Registry {
         ownership: Ownership,
     ) -> ApiResult<Prepared> {
         let strategy = &*call.resource.strategy;
-        if !object.resource_version().is_empty() {
-            return Err(ApiError::new(500, "", "resourceVersion should not be set on objects to be created"));
-        }
         if call.resource.is_terminating {
             let why = "create not allowed while custom resource definition is terminating";
             return Err(ApiError::forbidden(&call.group_resource(), object.name(), why));
@@ -141,6 +138,10 @@ impl Registry {
         }
         let review = call.review(Operation::Create, object.name());
         call.admission.validate(&review, Some(&object), None).await?;
+        // Last, as upstream: a client that may not create the object learns that first.
+        if object.resource_version().parse::<u64>().is_ok_and(|version| version != 0) {
+            return Err(ApiError::new(500, "", "resourceVersion should not be set on objects to be created"));
+        }
         Ok(Prepared { object, managed_fields })
     }
 

@@ -196,6 +196,14 @@ impl Scheduler {
                     if !wakes.has(plugin) {
                         wakes = wakes.and(plugin, self.profile.plugins[plugin].plugin.wakes_on());
                     }
+                    if reason.is_fatal {
+                        return Err(FitError {
+                            nodes,
+                            reasons: Vec::new(),
+                            rejection: Some(reason.text.into()),
+                            wakes,
+                        });
+                    }
                     reasons.push((index, reason));
                 }
             }

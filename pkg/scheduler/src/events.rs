@@ -31,6 +31,10 @@ impl Events {
 
     /// A PodGroup appeared or changed, or more of its pods exist.
     pub const GROUP: Self = Self(1 << 11);
+    /// A DeviceClass changed, and may now stand behind an extended resource.
+    pub const CLASSES: Self = Self(1 << 13);
+    /// A node declares other features.
+    pub const NODE_FEATURES: Self = Self(1 << 12);
 
     /// A node is gone, which changes what others are compared with.
     pub const NODE_REMOVED: Self = Self(1 << 15);

@@ -20,16 +20,22 @@ pub struct Reason {
     pub text: Cow<'static, str>,
     /// False if evicting pods from the node would not help.
     pub preemption_helps: bool,
+    /// The pod is at fault, and must not go to any other node either.
+    pub is_fatal: bool,
 }
 
 impl Reason {
     pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
-        Self { text: text.into(), preemption_helps: true }
+        Self { text: text.into(), preemption_helps: true, is_fatal: false }
     }
 
     /// A reason that does not depend on the pods on the node.
     pub fn unresolvable(text: impl Into<Cow<'static, str>>) -> Self {
-        Self { text: text.into(), preemption_helps: false }
+        Self { text: text.into(), preemption_helps: false, is_fatal: false }
+    }
+
+    pub fn fatal(text: String) -> Self {
+        Self { is_fatal: true, ..Self::unresolvable(text) }
     }
 }
 

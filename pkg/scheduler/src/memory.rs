@@ -48,7 +48,9 @@ pub struct Memory {
 impl Memory {
     /// The answers for pods like this one; `None` for its first occurrence, and if rules look at more than its spec.
     pub fn of(&mut self, pod: &Pod, cluster: &Cluster) -> Option<&mut Answers> {
-        let needs_more = !pod.spec.volumes.is_empty() || !pod.spec.resource_claims.is_empty();
+        // A DeviceClass can stand behind any extended resource.
+        let needs_more =
+            !pod.spec.volumes.is_empty() || !pod.spec.resource_claims.is_empty() || !pod.requests().other.is_empty();
         if needs_more || !pod.node_name.is_empty() {
             return None;
         }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use apimachinery::node_selector::NodeSelector;
 use client::ObjectKey;
+use compact_str::CompactString;
 use k8s_openapi::api::core::v1::{Affinity, Taint, Toleration, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde::de::IgnoredAny;
@@ -147,11 +148,19 @@ pub struct Named {
 #[derive(Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Container {
+    pub name: String,
     pub image: String,
     pub resources: ResourceRequirements,
     pub ports: Vec<Port>,
     /// `Always` makes an init container a sidecar.
     pub restart_policy: String,
+    pub restart_policy_rules: Vec<RestartRule>,
+}
+
+#[derive(Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct RestartRule {
+    pub action: String,
 }
 
 #[derive(Debug, Default, Deserialize, PartialEq)]
@@ -315,8 +324,9 @@ pub struct NodeSpec {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct NodeStatus {
+    pub declared_features: Vec<CompactString>,
     pub allocatable: ResourceList,
     pub images: Vec<Image>,
 }

@@ -5,6 +5,7 @@
 
 mod claim;
 mod class;
+pub mod in_tree;
 mod known;
 mod matching;
 mod volume;

@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::claim::Claim;
+use crate::in_tree::{InTree, Owner};
 use crate::wire::{AccessModes, Amounts, Map, Metadata};
 use crate::{BOUND_BY_CONTROLLER, PROVISIONED_BY};
 
@@ -104,6 +105,7 @@ pub struct Volume {
     pub affinity: Option<Box<NodeSelector>>,
     pub reclaim: Reclaim,
     pub source: Source,
+    /// Also set for the types that a driver has replaced.
     pub csi: Option<Box<Csi>>,
     /// The provisioner that created it; empty if a person did.
     pub provisioner: CompactString,
@@ -195,6 +197,8 @@ struct Spec {
     csi: Option<Box<Csi>>,
     host_path: Option<IgnoredAny>,
     nfs: Option<IgnoredAny>,
+    #[serde(flatten)]
+    in_tree: InTree,
 }
 
 #[derive(Default, Deserialize)]
@@ -210,13 +214,23 @@ struct Status {
 }
 
 impl From<Wire> for Volume {
-    fn from(Wire { metadata, spec, status }: Wire) -> Self {
+    fn from(Wire { mut metadata, spec, status }: Wire) -> Self {
         let source = match (&spec.csi, spec.host_path, spec.nfs) {
             (Some(_), _, _) => Source::Csi,
             (_, Some(_), _) => Source::HostPath,
             (_, _, Some(_)) => Source::Nfs,
             _ => Source::Other,
         };
+        let labels: Box<[(CompactString, CompactString)]> =
+            metadata.labels.take().map(Map::into_iter).into_iter().flatten().collect();
+        let mark = |key: &str| {
+            let label = labels.iter().find(|(name, _)| name == key).map(|(_, value)| value);
+            label.or(metadata.annotation(key)).map(ToString::to_string)
+        };
+        let namespace = spec.claim_ref.as_ref().map_or("", |claim| &claim.namespace);
+        let translated = spec.in_tree.as_csi(&Owner { name: &metadata.name, namespace, mark: &mark });
+        let translated =
+            translated.map(|csi| Box::new(Csi { driver: csi.driver.into(), volume_handle: csi.volume_handle.into() }));
         let affinity = spec.node_affinity.and_then(|affinity| affinity.required);
         Self {
             is_deleting: metadata.deletion_timestamp.is_some(),
@@ -229,12 +243,12 @@ impl From<Wire> for Volume {
             affinity: affinity.map(|required| Box::new(NodeSelector::from_value(&required))),
             reclaim: spec.persistent_volume_reclaim_policy,
             source,
-            csi: spec.csi,
+            csi: spec.csi.or(translated),
             provisioner: metadata.annotation(PROVISIONED_BY).cloned().unwrap_or_default(),
             is_migrated: metadata.annotation("pv.kubernetes.io/migrated-to").is_some_and(|to| !to.is_empty()),
             is_bound_by_controller: metadata.annotation(BOUND_BY_CONTROLLER).is_some(),
             phase: status.phase,
-            labels: metadata.labels.map(Map::into_iter).into_iter().flatten().collect(),
+            labels,
             finalizers: metadata.finalizers.unwrap_or_default().into(),
             name: metadata.name,
             uid: metadata.uid,

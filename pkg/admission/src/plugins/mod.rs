@@ -1,11 +1,13 @@
 //! The built-in plugins, one per file, under upstream's names.
 
 mod certificates;
+mod claim_status;
 mod default_storage_class;
 mod ingress_class;
 mod lifecycle;
 mod limit_ranger;
 mod node_restriction;
+mod pod_resize;
 mod pod_security;
 mod priority;
 mod runtime_class;
@@ -18,11 +20,13 @@ mod topology_labels;
 pub use certificates::{
     CertificateApproval, CertificateSigning, CertificateSubjectRestriction, ClusterTrustBundleAttest,
 };
+pub use claim_status::ResourceClaimStatus;
 pub use default_storage_class::DefaultStorageClass;
 pub use ingress_class::DefaultIngressClass;
 pub use lifecycle::NamespaceLifecycle;
 pub use limit_ranger::LimitRanger;
 pub use node_restriction::NodeRestriction;
+pub use pod_resize::{NodeDeclaredFeatureValidator, PodResizeValidator};
 pub use pod_security::PodSecurity;
 pub use priority::Priority;
 pub use runtime_class::RuntimeClass;

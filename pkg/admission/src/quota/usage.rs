@@ -69,9 +69,12 @@ fn is_pod_resource(name: &str) -> bool {
     }
 }
 
-/// An extended resource, such as a device: its domain is not one of Kubernetes' own.
+/// An extended resource, such as a device: its domain is not one of Kubernetes' own, or it stands for a DeviceClass.
 fn is_extended(name: &str) -> bool {
-    name.split_once('/').is_some_and(|(domain, _)| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io"))
+    name.starts_with("deviceclass.resource.kubernetes.io/")
+        || name
+            .split_once('/')
+            .is_some_and(|(domain, _)| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io"))
 }
 
 /// The kind (group, plural) that a quota resource counts.

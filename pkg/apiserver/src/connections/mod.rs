@@ -150,12 +150,11 @@ impl Shared {
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let (server, peer, mut running) = (server.clone(), peer.clone(), active.begin());
             async move {
-                let is_head = request.method() == http::Method::HEAD;
+                let is_head = component_base::http::needs_empty_body(&request);
                 let (request, unread) =
                     if is_http2 { (request.map(RequestBody::Network), None) } else { receive(request) };
                 let mut response = pipeline::serve(server, request, peer).await;
-                // hyper leaves the body out by itself only for HTTP/1.
-                if is_head && is_http2 {
+                if is_head {
                     *response.body_mut() = crate::http::body::ResponseBody::empty();
                 }
                 if let Some(unread) = unread {

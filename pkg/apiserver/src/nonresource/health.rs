@@ -13,15 +13,7 @@ use crate::state::Context;
 /// `what` is `livez`, `readyz` or `healthz`, optionally followed by a slash and the name of a check.
 pub async fn serve(context: &Context<'_>, what: &str) -> ApiResult<Response> {
     let (endpoint, only) = what.split_once('/').unwrap_or((what, ""));
-    let mut checks: Vec<(&str, Result<(), String>)> = vec![("ping", Ok(())), ("log", Ok(()))];
-    if endpoint != "livez" {
-        checks.push(("etcd", store(context).await));
-        checks.push(("poststarthook/rbac/bootstrap-roles", started(context)));
-    }
-    if endpoint == "readyz" {
-        checks.push(("shutdown", running(context)));
-        checks.push(("store-integrity", integrity(context)));
-    }
+    let mut checks = run_checks(context, endpoint).await;
     let excluded: Vec<&str> = context.query.all("exclude").collect();
     checks.retain(|(name, _)| !excluded.contains(name) && (only.is_empty() || *name == only));
     if checks.is_empty() && !only.is_empty() {
@@ -37,6 +29,38 @@ pub async fn serve(context: &Context<'_>, what: &str) -> ApiResult<Response> {
     }
     Ok(response)
 }
+
+async fn run_checks(context: &Context<'_>, endpoint: &str) -> Vec<(&'static str, Result<(), String>)> {
+    let mut checks = vec![("ping", Ok(())), ("log", Ok(()))];
+    if endpoint != "livez" {
+        checks.push(("etcd", store(context).await));
+        checks.push(("poststarthook/rbac/bootstrap-roles", started(context)));
+    }
+    if endpoint == "readyz" {
+        checks.push(("shutdown", running(context)));
+        checks.push(("store-integrity", integrity(context)));
+    }
+    checks
+}
+
+/// `/metrics/slis`: the present result of each check.
+pub async fn slis(context: &Context<'_>) -> Response {
+    let mut text =
+        "# HELP kubernetes_healthcheck Result of a health check\n# TYPE kubernetes_healthcheck gauge\n".to_owned();
+    for endpoint in ["healthz", "livez", "readyz"] {
+        for (name, outcome) in run_checks(context, endpoint).await {
+            // Writing to a String cannot fail.
+            let _ = writeln!(
+                text,
+                "kubernetes_healthcheck{{name={name:?},type={endpoint:?}}} {}",
+                u8::from(outcome.is_ok())
+            );
+        }
+    }
+    respond::typed(HeaderValue::from_static(PLAIN_METRICS), text)
+}
+
+const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The store counts as not ready after this time, which is longer than an election.
 const STORE_LIMIT: Duration = Duration::from_secs(3);
@@ -121,7 +145,7 @@ pub fn metrics(context: &Context<'_>) -> Response {
     let (kind, text) = if is_open == Some(true) {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", component_base::metrics::render())
     } else {
-        ("text/plain; version=0.0.4; charset=utf-8", component_base::metrics::render_plain())
+        (PLAIN_METRICS, component_base::metrics::render_plain())
     };
     respond::typed(HeaderValue::from_static(kind), text)
 }

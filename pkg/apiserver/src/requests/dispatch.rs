@@ -35,6 +35,7 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
             context.server.fairness.observe();
             Ok(health::metrics(context))
         }
+        "/metrics/slis" => Ok(health::slis(context).await),
         "/.well-known/openid-configuration" => Ok(tokens::openid_configuration(context)),
         "/openid/v1/jwks" => Ok(tokens::jwks(context)),
         "/" => discovery::root(context),
@@ -46,7 +47,7 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
 
 /// Whether a path is about the servers themselves, and not about the objects that they store.
 pub fn is_about_server(path: &str) -> bool {
-    matches!(path, "/version" | "/healthz" | "/livez" | "/readyz" | "/metrics")
+    matches!(path, "/version" | "/healthz" | "/livez" | "/readyz" | "/metrics" | "/metrics/slis")
         || is_health_part(path)
         || joining::is_path(path)
 }

@@ -7,7 +7,7 @@ use registry::{Found, ListError, ListPage};
 use serde_json::{Map, Value, json};
 
 use super::render::{self, api_version, is_verbatim, partial, tree_of};
-use super::{options, splice, table};
+use super::{options, splice, table, untyped};
 use crate::http::negotiate::{Form, Media};
 use crate::http::respond::{self, Response};
 use crate::state::Context;
@@ -41,7 +41,7 @@ pub fn answer(
     });
     if is_verbatim(found, media) {
         let bodies = page.items.iter().map(|item| item.body().clone()).collect();
-        return Ok(splice::json(context.headers(), &head, bodies));
+        return Ok(splice::json(context.headers(), &head, bodies, is_built_in(found)));
     }
     if render::is_message(media) {
         let messages: ApiResult<Vec<Bytes>> = page.items.iter().map(|item| render::message(found, item)).collect();
@@ -60,6 +60,7 @@ pub fn shaped(
     media: Media,
 ) -> ApiResult<Response> {
     let answer = match media.form {
+        Form::Whole if is_built_in(found) => with_items(head, items.into_iter().map(untyped::tree).collect()),
         Form::Whole => with_items(head, items),
         Form::Table => table::of(found, table::Options::from_query(context, media.version)?, &items, &head),
         Form::PartialList => {
@@ -78,6 +79,11 @@ pub fn shaped(
         }
     };
     respond::value(StatusCode::OK, &answer, media)
+}
+
+/// Only the items of custom resources name their kind.
+fn is_built_in(found: Found<'_>) -> bool {
+    render::type_of(found).is_some()
 }
 
 fn with_items(mut head: Value, items: Vec<Value>) -> Value {

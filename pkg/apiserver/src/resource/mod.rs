@@ -14,6 +14,7 @@ mod reviews;
 mod splice;
 mod subresource;
 mod table;
+mod untyped;
 mod watch;
 mod write;
 

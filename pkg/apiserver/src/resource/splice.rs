@@ -21,13 +21,13 @@ use crate::http::respond::{self, Response};
 /// Smaller lists are sent as a whole, larger ones in chunks of about this size.
 const CHUNK: usize = 128 * 1024;
 
-/// `{head…,"items":[…]}`.
-pub fn json(headers: &HeaderMap, head: &Value, items: Vec<Bytes>) -> Response {
+/// `{head…,"items":[…]}`. With `untyped`, the items lose their `apiVersion` and `kind`.
+pub fn json(headers: &HeaderMap, head: &Value, items: Vec<Bytes>, untyped: bool) -> Response {
     let mut start = head.to_string().into_bytes();
     // The closing brace of the head follows the items.
     start.pop();
     start.extend_from_slice(b",\"items\":[");
-    send(headers, Format::Json, Splicer::new(start, items, Between::Commas))
+    send(headers, Format::Json, Splicer::new(start, items, Between::Commas { untyped }))
 }
 
 /// A protobuf list from the encodings of its items. `head` has the kind of the list.
@@ -80,7 +80,7 @@ fn compressed_chunk(
 #[derive(Clone, Copy)]
 enum Between {
     /// Commas between the items, and the end of the list and its object after the last.
-    Commas,
+    Commas { untyped: bool },
     /// A prefix before each item.
     Prefixes(ItemPrefix),
 }
@@ -112,17 +112,20 @@ impl Splicer {
         while chunk.len() < CHUNK {
             let Some(item) = self.items.next() else {
                 self.ended = true;
-                if matches!(self.between, Between::Commas) {
+                if matches!(self.between, Between::Commas { .. }) {
                     chunk.extend_from_slice(b"]}\n");
                 }
                 break;
             };
             match self.between {
-                Between::Commas if std::mem::take(&mut self.first) => {}
-                Between::Commas => chunk.push(b','),
+                Between::Commas { .. } if std::mem::take(&mut self.first) => {}
+                Between::Commas { .. } => chunk.push(b','),
                 Between::Prefixes(prefix) => prefix.put(&mut chunk, item.len()),
             }
-            chunk.extend_from_slice(&item);
+            match self.between {
+                Between::Commas { untyped: true } => super::untyped::put(&item, &mut chunk),
+                _ => chunk.extend_from_slice(&item),
+            }
         }
         Some(chunk.into())
     }
@@ -149,7 +152,8 @@ mod tests {
         for count in [0, 1, 5, 3000] {
             let items: Vec<Bytes> =
                 (0..count).map(|i| Bytes::from(format!("{{\"n\":{i},\"s\":\"{i:0100}\"}}"))).collect();
-            let (bytes, pieces) = whole(Splicer::new(b"{\"items\":[".to_vec(), items, Between::Commas));
+            let (bytes, pieces) =
+                whole(Splicer::new(b"{\"items\":[".to_vec(), items, Between::Commas { untyped: false }));
             let list: Value = serde_json::from_slice(&bytes).unwrap();
             assert_eq!(list["items"].as_array().unwrap().len(), count);
             assert_eq!(pieces > 1, count == 3000, "{count}");

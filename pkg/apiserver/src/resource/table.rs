@@ -54,8 +54,8 @@ pub fn of(found: Found<'_>, options: Options, objects: &[Value], list: &Value) -
             metadata.insert(field.to_owned(), value.clone());
         }
     }
-    let columns = if options.no_headers { &[][..] } else { &found.version.columns };
-    let definitions: Vec<Value> = columns.iter().map(definition).collect();
+    let definitions: Option<Vec<Value>> =
+        (!options.no_headers).then(|| found.version.columns.iter().map(definition).collect());
     json!({
         "kind": "Table", "apiVersion": options.version.api_version(), "metadata": metadata,
         "columnDefinitions": definitions, "rows": lines,

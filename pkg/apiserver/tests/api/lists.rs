@@ -159,3 +159,14 @@ async fn expired_continue_tokens_return_a_new_one() {
         assert_eq!(names(&next.expect(200)), ["b"]);
     }
 }
+
+#[tokio::test]
+async fn items_of_built_in_lists_do_not_name_their_kind() {
+    let api = Api::start().await;
+    api.post(MAPS, &config_map("a", "1")).await.expect(201);
+    for query in ["", "?pretty=true"] {
+        let list = api.get(&format!("{MAPS}{query}")).await.expect(200);
+        assert_eq!((list["items"][0].get("kind"), list["items"][0].get("apiVersion")), (None, None));
+        assert_eq!(names(&list), ["a"]);
+    }
+}

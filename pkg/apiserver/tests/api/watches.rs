@@ -105,5 +105,5 @@ async fn tables_are_watched_with_one_header() {
     assert_eq!(first["object"]["columnDefinitions"][0]["name"], "Name");
     assert_eq!(first["object"]["rows"][0]["cells"][0], "a");
     let second = events.next().await.unwrap();
-    assert_eq!(second["object"]["columnDefinitions"], json!([]));
+    assert_eq!(second["object"].get("columnDefinitions"), Some(&json!(null)));
 }

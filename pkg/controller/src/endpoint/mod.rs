@@ -1,6 +1,7 @@
 //! From Services and pods to addresses: EndpointSlices, the older Endpoints, and mirrors of manually maintained
 //! Endpoints.
 
+mod auto_hints;
 pub mod endpoints;
 mod hints;
 pub mod mirroring;
@@ -95,7 +96,7 @@ fn resolve(port: &ServicePort, pod: &SlimPod) -> Option<Port> {
 }
 
 /// Whether an address or a range belongs to the family.
-pub(crate) fn is_of_family(ip: &str, family: Family) -> bool {
+fn is_of_family(ip: &str, family: Family) -> bool {
     (family == Family::V6) == ip.contains(':')
 }
 

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::auto_hints;
 use super::hints::hints;
 use super::slice_plan::{self, OfPod, Wanted};
 use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, enqueue_services, families, is_headless, selector};
@@ -102,18 +103,31 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-fn zone(node: &Node) -> Option<&String> {
+pub(super) fn zone(node: &Node) -> Option<&String> {
     node.metadata.labels.as_ref()?.get(ZONE)
 }
 
 impl Controller {
     /// A pod's endpoints include the zone of its node, which is often seen later than the pod.
     fn on_node(&self, change: &Change<Node>) {
-        if change.old.as_deref().and_then(zone) == change.new.as_deref().and_then(zone) {
+        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let has_moved = old.and_then(zone) != new.and_then(zone);
+        if !has_moved && old.and_then(auto_hints::weight) == new.and_then(auto_hints::weight) {
             return;
         }
-        for service in self.services.list() {
-            self.queue.add(ObjectKey::of(&*service));
+        for service in self.services.list().iter().filter(|service| has_moved || auto_hints::is_wanted(service)) {
+            self.queue.add(ObjectKey::of(&**service));
+        }
+    }
+
+    /// Gives the endpoints the hints of `topology-mode: Auto`, or says in an Event why they get none.
+    fn add_auto_hints(&self, service: &Service, family: &str, wanted: &mut Wanted) {
+        let endpoints =
+            wanted.groups.iter_mut().filter(|((of, _), _)| of == family).flat_map(|(_, endpoints)| endpoints);
+        if let Err(why) = auto_hints::zones(&self.nodes.list()).and_then(|zones| auto_hints::assign(&zones, endpoints))
+        {
+            let (about, text) = (client::recorder::reference(service), format!("{why}, addressType: {family}"));
+            self.context.recorder.event(&about, client::EventType::Warning, "TopologyAwareHintsDisabled", &text);
         }
     }
 
@@ -145,7 +159,7 @@ impl Controller {
     }
 
     fn wanted(&self, service: &Service, pods: &[Arc<SlimPod>]) -> Wanted {
-        let mut wanted = Wanted::default();
+        let (mut wanted, is_auto) = (Wanted::default(), auto_hints::is_wanted(service));
         for family in families(service) {
             let mut any = false;
             for pod in pods {
@@ -157,13 +171,15 @@ impl Controller {
                     zone: if pod.node_name.is_empty() { None } else { node_zone() },
                 };
                 let Some(mut endpoint) = of_pod.endpoint(family) else { continue };
-                endpoint.hints = hints(service, &endpoint);
+                endpoint.hints = hints(service, &endpoint).filter(|_| !is_auto);
                 let group = (family.name().to_owned(), super::ports(service, pod));
                 wanted.groups.entry(group).or_default().push(endpoint);
                 any = true;
             }
             if !any {
                 wanted.groups.insert((family.name().to_owned(), Vec::new()), Vec::new());
+            } else if is_auto {
+                self.add_auto_hints(service, family.name(), &mut wanted);
             }
         }
         wanted

@@ -64,6 +64,8 @@ struct Volume {
     persistent_volume_claim: Option<ClaimSource>,
     #[serde(default)]
     ephemeral: Option<IgnoredAny>,
+    #[serde(flatten)]
+    in_tree: volume_binding::in_tree::InTree,
 }
 
 #[derive(Deserialize)]
@@ -202,6 +204,12 @@ impl From<Wire> for SlimPod {
     fn from(wire: Wire) -> Self {
         let Wire { metadata, spec, status } = wire;
         let annotations = metadata.annotations.unwrap_or_default();
+        let disks = spec
+            .volumes
+            .iter()
+            .flatten()
+            .filter_map(|volume| volume.in_tree.inline(&volume.name, &metadata.namespace))
+            .collect();
         let claims = spec.volumes.into_iter().flatten().filter_map(|volume| claim_of(&metadata.name, volume)).collect();
         let extended = status.extended_resource_claim_status.map(|claim| device_claim(claim, &[]));
         let created = status.resource_claim_statuses.unwrap_or_default();
@@ -237,6 +245,7 @@ impl From<Wire> for SlimPod {
                 all.iter().for_each(|one| (&one.key, &one.value, one.toleration_seconds).hash(hasher));
             }),
             claims,
+            disks,
             device_claims: device_claims.chain(extended).collect(),
             ports: named_ports(spec.containers, spec.init_containers),
             phase: status.phase,

@@ -117,3 +117,20 @@ async fn a_volume_follows_its_pods_from_node_to_node() {
     assert_eq!(api.get(ATTACHMENTS).await.expect(200)["items"], json!([]));
     shutdown.trigger();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_of_an_old_type_is_attached_by_its_driver() {
+    let (api, shutdown) = start().await;
+    node(&api, "a").await;
+    let volumes = json!([{ "name": "v", "awsElasticBlockStore": { "volumeID": "aws://zone/vol-1" } }]);
+    let spec = json!({ "nodeName": "a", "containers": [{ "name": "c", "image": "i" }], "volumes": volumes });
+    api.post(PODS, &json!({ "metadata": { "name": "p" }, "spec": spec })).await.expect(201);
+    let path = format!("{ATTACHMENTS}/{}", csi::attachment("ebs.csi.aws.com", "vol-1", "a"));
+    let made = until(&api, &path, |code, made| (code == 200).then(|| made.clone())).await;
+    assert_eq!(made["spec"]["source"]["inlineVolumeSpec"]["csi"]["volumeHandle"], "vol-1");
+    status(&api, &path, json!({ "attached": true })).await;
+    until_attached(&api, "a", json!([{ "name": "kubernetes.io/csi/ebs.csi.aws.com^vol-1", "devicePath": "" }])).await;
+    kill(&api, "p").await;
+    until(&api, &path, |code, _| (code == 404).then_some(())).await;
+    shutdown.trigger();
+}

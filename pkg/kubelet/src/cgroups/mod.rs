@@ -139,6 +139,15 @@ impl Cgroups {
         self.make(self.pod_parent(pod), limits).await
     }
 
+    /// Gives the pod the higher limits of two versions, so that its containers can change from one to the other.
+    pub async fn widen_pod(&self, before: &Pod, pod: &Pod, pids: Option<i64>) -> io::Result<()> {
+        let (old, new) = (pod_limits(before), pod_limits(pod));
+        // A pod that has no limit yet gets it last.
+        let cpu_quota = old.cpu_quota.zip(new.cpu_quota).map(|(old, new)| old.max(new));
+        let memory = old.memory.zip(new.memory).map(|(old, new)| old.max(new));
+        self.make(self.pod_parent(pod), Limits { cpu_quota, memory, pids, ..new }).await
+    }
+
     /// Removes a pod's group with the empty groups of its dead containers.
     pub fn remove_pod(&self, pod: &Pod) {
         self.remove(self.pod_parent(pod));

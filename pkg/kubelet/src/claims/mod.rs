@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use device_plugin::pod_resources::{CdiDevice, ClaimResource, DynamicResource};
 use dra::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
 use k8s_openapi::api::resource::v1::ResourceClaim;
@@ -176,13 +177,37 @@ impl Claims {
         Ok(found)
     }
 
+    /// The container's claims with their devices, for the pod-resources socket.
+    pub fn listed(&self, pod: &Pod, container: &Container) -> Vec<DynamicResource> {
+        let book = self.book.lock();
+        let listed = |wanted: names::OfContainer| {
+            let devices = book.get(pod.namespace(), &wanted.claim)?.devices(&wanted.request);
+            let claim_resources = devices.map(|(driver, device)| ClaimResource {
+                cdi_devices: device.cdi.iter().map(|name| CdiDevice { name: name.clone() }).collect(),
+                driver_name: driver.to_owned(),
+                pool_name: device.pool.clone(),
+                device_name: device.name.clone(),
+            });
+            let (claim_name, claim_namespace) = (wanted.claim.clone(), pod.namespace().to_owned());
+            Some(DynamicResource { claim_name, claim_namespace, claim_resources: claim_resources.collect() })
+        };
+        names::of_container(pod, container).unwrap_or_default().into_iter().filter_map(listed).collect()
+    }
+
     /// The health of the container's devices, by claim and request.
     pub fn health(&self, pod: &Pod, container: &Container) -> Vec<ResourceStatus> {
         let book = self.book.lock();
         let wanted = names::of_container(pod, container).unwrap_or_default().into_iter();
         let status = |wanted: names::OfContainer| {
             let devices = book.get(pod.namespace(), &wanted.claim)?.devices(&wanted.request);
-            let resources: Vec<_> = devices.map(|(driver, device)| self.drivers.health_of(driver, device)).collect();
+            let mut resources: Vec<_> =
+                devices.map(|(driver, device)| self.drivers.health_of(driver, device)).collect();
+            // Devices can share a CDI name, and the API refuses an id that appears twice. The worst health counts.
+            let rank = |health: Option<&str>| {
+                ["Unhealthy", "Unknown"].iter().position(|bad| Some(*bad) == health).unwrap_or(2)
+            };
+            resources.sort_by_key(|one| (one.resource_id.clone(), rank(one.health.as_deref())));
+            resources.dedup_by(|later, first| later.resource_id == first.resource_id);
             (!resources.is_empty()).then_some(ResourceStatus { name: wanted.title, resources: Some(resources) })
         };
         wanted.filter_map(status).collect()

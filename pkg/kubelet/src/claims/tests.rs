@@ -45,7 +45,11 @@ impl DraPlugin for Driver {
             request_names: vec![request.to_owned()],
             pool_name: "p".to_owned(),
             device_name: request.to_owned(),
-            cdi_device_ids: vec![format!("{DRIVER}/x={}-{request}", claim.name)],
+            cdi_device_ids: vec![format!(
+                "{DRIVER}/x={}-{}",
+                claim.name,
+                if claim.name == "twins" { "" } else { request }
+            )],
         };
         let claims = self.note("prepare", request.into_inner().claims, |claim| NodePrepareResourceResponse {
             devices: vec![device(claim, "a"), device(claim, "b")],
@@ -176,4 +180,13 @@ async fn pods_are_told_why_their_devices_are_not_ready() {
         claims.book.lock().leave("one");
     }
     assert_eq!(driver.calls(), ["prepare refused", "prepare skipped"]);
+}
+
+#[tokio::test]
+async fn devices_with_one_name_have_one_health() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let _serving = serve(folder.path());
+    let (claims, pod) = (open(folder.path(), &server(&[("twins", || allocated(DRIVER))])), pod("one", &["twins"]));
+    claims.prepare(&pod, None).await.expect("prepared");
+    assert_eq!(claims.health(&pod, &pod.containers()[0])[0].resources.as_ref().map(Vec::len), Some(1));
 }

@@ -109,6 +109,12 @@ impl Book {
         self.resources.iter().map(move |(name, devices)| (name.as_str(), devices.len(), healthy(devices)))
     }
 
+    /// The healthy devices, by resource and id.
+    pub fn healthy(&self) -> impl Iterator<Item = (&String, &String)> {
+        let all = self.resources.iter().flat_map(|(name, devices)| devices.iter().map(move |device| (name, device)));
+        all.filter(|(_, (_, healthy))| **healthy).map(|(name, (id, _))| (name, id))
+    }
+
     pub fn given(&self, (pod, container): &Place, resource: &str) -> Option<&Given> {
         self.given.get(pod)?.get(container)?.get(resource)
     }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use csi::call;
+use device_plugin::pod_resources::ContainerDevices;
 use device_plugin::v1beta1::device_plugin_client::DevicePluginClient;
 use device_plugin::v1beta1::{
     AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
@@ -86,6 +87,26 @@ impl Devices {
         self.book.lock().amounts().map(|(name, all, healthy)| (name.to_owned(), all, healthy)).collect()
     }
 
+    /// The devices that containers can get, for the pod-resources socket.
+    pub fn allocatable(&self) -> Vec<ContainerDevices> {
+        let book = self.book.lock();
+        let listed = |(resource, id): (&String, &String)| ContainerDevices {
+            resource_name: resource.clone(),
+            device_ids: vec![id.clone()],
+        };
+        book.healthy().map(listed).collect()
+    }
+
+    /// The same for the devices that a container has.
+    pub fn listed(&self, pod: &str, container: &str) -> Vec<ContainerDevices> {
+        let book = self.book.lock();
+        let listed = |(resource, given): (&String, &Given)| ContainerDevices {
+            resource_name: resource.clone(),
+            device_ids: given.ids.clone(),
+        };
+        book.all_given(pod, container).map(listed).collect()
+    }
+
     /// Waits until the amounts change.
     pub async fn changed(&self) {
         self.changed.notified().await;
@@ -115,8 +136,11 @@ impl Devices {
     /// node's unfinished pods; the devices of others are free again.
     pub async fn grant(&self, pod: &Pod, container: &Container, pods: &HashSet<String>) -> Result<Grant, DeviceError> {
         let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
+        let claimed = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
+        let is_claimed =
+            |name: &str| claimed.is_some_and(|of| of.request_mappings.iter().any(|m| m.resource_name == name));
         let wanted: Vec<(String, usize)> = limits
-            .filter(|(name, _)| self.book.lock().has(name))
+            .filter(|(name, _)| self.book.lock().has(name) && !is_claimed(name))
             .filter_map(|(name, quantity)| Some((name.clone(), crate::resources::whole(quantity).try_into().ok()?)))
             .filter(|(_, count)| *count > 0)
             .collect();

@@ -2,10 +2,17 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+
+use client::Scope;
+use k8s_openapi::api::storage::v1::CSIDriver;
 
 use super::usual_folder::View;
 use super::{Driver, node_object};
+use crate::failures::warn_once;
 use crate::kubelet::Kubelet;
+
+const UNSTAGE_RETRY: Duration = Duration::from_secs(4);
 
 /// The reason why a CSI driver is not registered. It gets the message, which is upstream's.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +45,45 @@ pub async fn install(kubelet: &Kubelet, name: &str, endpoint: &Path, registratio
     let view = View::of(endpoint, &kubelet.config.root_dir);
     kubelet.drivers.add(name, Driver { node, capabilities, view, registration: registration.to_owned() });
     Ok(())
+}
+
+/// Keeps the number of volumes that the node can take up to date, if the driver's CSIDriver asks for that.
+pub async fn follow_limit(kubelet: &Kubelet, name: &str) {
+    let Some(informers) = &kubelet.informers else { return };
+    let objects = informers.get::<CSIDriver>(Scope::all());
+    let mut changes = objects.subscribe();
+    loop {
+        let seconds =
+            objects.store().get("", name).and_then(|object| object.spec.node_allocatable_update_period_seconds);
+        let period = seconds.and_then(|seconds| u64::try_from(seconds).ok()).map(Duration::from_secs);
+        let changed = async {
+            while changes.next().await?.key.name != name {}
+            Some(())
+        };
+        tokio::select! {
+            changed = changed => if changed.is_some() { continue } else { return },
+            () = tokio::time::sleep(period.unwrap_or_default()), if period.is_some() => {}
+            () = kubelet.drivers.limits_doubted.notified(), if period.is_some() => {}
+        }
+        let Ok(driver) = kubelet.drivers.get(name) else { return };
+        let update = async {
+            let place = driver.node.info().await.map_err(CsiError::NodeInfo)?;
+            node_object::install(kubelet, name, &place).await.map_err(CsiError::NodeObject)
+        };
+        if let Err(error) = update.await {
+            warn_once!(name, error, driver = name, "cannot update the node's limit of volumes");
+        }
+    }
+}
+
+/// Repeats failed calls that unstage volumes, until it is dropped.
+pub async fn retry_unstaging(kubelet: Arc<Kubelet>) {
+    loop {
+        kubelet.drivers.unstaging_failed.notified().await;
+        tokio::time::sleep(UNSTAGE_RETRY).await;
+        let names: Vec<String> = kubelet.drivers.by_name.lock().keys().cloned().collect();
+        futures::future::join_all(names.iter().map(|name| kubelet.volumes.undo_rests(name))).await;
+    }
 }
 
 /// Removes the driver that this socket registered, if it is one of CSI.

@@ -14,10 +14,12 @@ use std::sync::Arc;
 
 use csi::{Capabilities, Node};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use self::in_use::InUse;
 use self::usual_folder::View;
 
+pub use csi_driver::retry_unstaging;
 pub use plugins::run;
 
 /// A registered driver.
@@ -47,11 +49,23 @@ pub struct Drivers {
     by_name: Mutex<BTreeMap<String, Arc<Driver>>>,
     /// Tracks what the API server knows about their volumes.
     pub in_use: InUse,
+    unstaging_failed: Notify,
+    limits_doubted: Notify,
 }
 
 impl Drivers {
     pub fn get(&self, name: &str) -> Result<Arc<Driver>, UnknownDriver> {
         self.by_name.lock().get(name).cloned().ok_or_else(|| UnknownDriver(name.to_owned()))
+    }
+
+    /// Has the volumes that no pod uses unstaged later.
+    pub fn retry_unstaging(&self) {
+        self.unstaging_failed.notify_one();
+    }
+
+    /// Has the drivers report again how many volumes the node can take.
+    pub fn recount(&self) {
+        self.limits_doubted.notify_waiters();
     }
 
     fn add(&self, name: &str, driver: Driver) {

@@ -125,13 +125,18 @@ async fn register_until_done(kubelet: Arc<Kubelet>, socket: PathBuf) {
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(RETRY_MAX);
     };
-    if let Some((name, plugin)) = registered {
-        claims::follow(&kubelet.claims, |pod| kubelet.notify(pod), &name, &plugin).await;
+    match registered {
+        Some((name, Some(plugin))) => claims::follow(&kubelet.claims, |pod| kubelet.notify(pod), &name, &plugin).await,
+        Some((name, None)) => csi_driver::follow_limit(&kubelet, &name).await,
+        None => {}
     }
 }
 
-/// Returns an error if a retry makes sense, and the plugin if it must be followed. The plugin is notified of the result.
-async fn register(kubelet: &Arc<Kubelet>, socket: &Path) -> Result<Option<(String, claims::Plugin)>, PluginError> {
+/// A driver's name, and its plugin if it is one of dynamic resources.
+type Registered = (String, Option<claims::Plugin>);
+
+/// Returns an error if a retry makes sense, and `None` if the plugin is refused. The plugin is notified of the result.
+async fn register(kubelet: &Arc<Kubelet>, socket: &Path) -> Result<Option<Registered>, PluginError> {
     let mut client = RegistrationClient::new(connect(socket));
     let info = call(CALL_TIMEOUT, client.get_info(InfoRequest {})).await?;
     let kind = match check(&info, socket) {
@@ -150,7 +155,7 @@ async fn register(kubelet: &Arc<Kubelet>, socket: &Path) -> Result<Option<(Strin
     if kind == Kind::Volumes {
         kubelet.volumes.undo_rests(&info.name).await;
     }
-    Ok(followed.map(|plugin| (info.name, plugin)))
+    Ok(Some((info.name, followed)))
 }
 
 async fn install(

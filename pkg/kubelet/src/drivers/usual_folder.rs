@@ -3,7 +3,7 @@
 
 use std::io;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 pub const USUAL: &str = "/var/lib/kubelet";
 
@@ -40,21 +40,30 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         let has_drivers = std::fs::read_dir(self.to.join(REGISTRY)).is_ok_and(|mut found| found.next().is_some());
-        if !has_drivers && std::fs::read_link(&self.at).is_ok_and(|to| to == self.to) {
+        if !has_drivers && leads_to(&self.at, &self.to) {
             // The next start creates it again.
             let _ = std::fs::remove_file(&self.at);
         }
     }
 }
 
+fn leads_to(link: &Path, to: &Path) -> bool {
+    link.is_symlink() && link.canonicalize().is_ok_and(|found| to.canonicalize().is_ok_and(|to| to == found))
+}
+
+/// The link is relative, so that it also works in a container that mounts the node's root below `/host`.
 fn make(at: &Path, to: &Path) -> io::Result<bool> {
+    let parent = at.parent().unwrap_or(at).canonicalize()?;
+    let common = parent.components().zip(to.components()).take_while(|(a, b)| a == b).count();
+    let up = parent.components().skip(common).map(|_| Component::ParentDir);
+    let relative: PathBuf = up.chain(to.components().skip(common)).collect();
     match std::fs::read_link(at) {
-        Ok(found) if found == to => return Ok(true),
-        // A dangling link of a kubelet that is gone.
-        Ok(_) if !at.exists() => std::fs::remove_file(at)?,
+        Ok(found) if found == relative => return Ok(true),
+        // An absolute link to this kubelet, or a dangling one of a kubelet that is gone.
+        Ok(_) if leads_to(at, to) || !at.exists() => std::fs::remove_file(at)?,
         _ => {}
     }
-    match symlink(to, at) {
+    match symlink(relative, at) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
         Err(error) => Err(error),
@@ -94,12 +103,12 @@ mod tests {
         let leads = || std::fs::read_link(&at).ok();
 
         let link = Link::new(&at, &to).expect("a free place");
-        assert_eq!(leads(), Some(to.clone()));
+        assert_eq!(leads(), Some("own".into()));
         assert!(Link::new(&at, folder.path()).is_none(), "another kubelet has it");
         let driver = to.join(REGISTRY).join("a.sock");
         std::fs::create_dir(to.join(REGISTRY)).and_then(|()| std::fs::write(&driver, "")).expect("written");
         drop(link);
-        assert_eq!(leads(), Some(to.clone()), "a driver needs it");
+        assert_eq!(leads(), Some("own".into()), "a driver needs it");
         std::fs::remove_file(driver).expect("removed");
         drop(Link::new(&at, &to));
         assert_eq!(leads(), None);

@@ -49,6 +49,7 @@ pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
         daemon_endpoints: config.server.as_ref().map(|server| api::NodeDaemonEndpoints {
             kubelet_endpoint: Some(api::DaemonEndpoint { port: i32::from(server.port) }),
         }),
+        declared_features: Some(apimachinery::node_features::ALL.map(str::to_owned).to_vec()),
         features,
         images: Some(images(kubelet).await),
         node_info: Some(api::NodeSystemInfo {

@@ -81,6 +81,7 @@ pub struct Session<'a> {
     pub pod_ips: &'a [String],
     pub users: &'a v1::UserNamespace,
     pub changed: &'a Arc<tokio::sync::Notify>,
+    pub starting: &'a Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Session<'_> {
@@ -96,8 +97,7 @@ impl Session<'_> {
         if self.status.find(&container.name).is_some_and(|last| last.state == State::Exited) {
             self.kubelet.crash_backoff.next(&backoff_key(self.pod, container), Timestamp::now());
         }
-        if let Err(error) = self.kubelet.runtime.start_container(&id).await {
-            let message = error.message();
+        if let Err(message) = self.run(&id).await {
             self.event(container, Warning, "Failed", &format!("Error: {message}"));
             return Err(waiting(reason::RUN, message));
         }
@@ -106,6 +106,19 @@ impl Session<'_> {
         crate::logs::link_legacy(self.pod, &container.name, &id, restart_count);
         self.post_start(container, &id).await?;
         Ok(id)
+    }
+
+    /// Starts a created container, also if the pod is deleted meanwhile: containerd reports a cancelled start as a
+    /// failure of the container.
+    async fn run(&self, id: &str) -> Result<(), String> {
+        let (runtime, id, turn) =
+            (self.kubelet.runtime.clone(), id.to_owned(), self.starting.clone().lock_owned().await);
+        let task = tokio::spawn(async move {
+            let outcome = runtime.start_container(&id).await;
+            drop(turn);
+            outcome.map_err(|error| error.message())
+        });
+        task.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
     fn event(&self, container: &Container, kind: client::EventType, why: &str, message: &str) {

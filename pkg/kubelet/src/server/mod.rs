@@ -6,6 +6,7 @@ mod channels;
 mod connect;
 mod local_volumes;
 mod logs;
+mod node_logs;
 mod query;
 mod spdy;
 mod stats;
@@ -103,8 +104,7 @@ async fn serve(stream: TcpStream, acceptor: tokio_rustls::TlsAcceptor, context: 
     let peer = auth::identity(stream.get_ref().1.peer_certificates().unwrap_or_default());
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let (context, peer) = (context.clone(), peer.clone());
-        // hyper leaves the body out by itself only for HTTP/1.
-        let is_head = request.method() == Method::HEAD && request.version() == http::Version::HTTP_2;
+        let is_head = component_base::http::needs_empty_body(&request);
         async move {
             let answer = handle(context, peer, request).await;
             Ok::<_, Infallible>(if is_head { answer.map(|_| full(Bytes::new())) } else { answer })
@@ -137,8 +137,9 @@ async fn route(context: Arc<Context>, request: Request<Incoming>) -> Answer {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let get = request.method() == Method::GET || request.method() == Method::HEAD;
     match *parts.as_slice() {
-        ["healthz" | "healthz"] if get => text(StatusCode::OK, "ok"),
+        ["healthz"] if get => text(StatusCode::OK, "ok"),
         ["healthz", "ping" | "log" | "syncloop"] if get => text(StatusCode::OK, "ok"),
+        ["logs", ref path @ ..] if get => node_logs::serve(node_logs::FOLDER.as_ref(), path, &query),
         ["pods"] if get => pods(&context),
         ["metrics"] if get => {
             metrics(component_base::metrics::render_plain() + &stats::volume_metrics(&context.kubelet).await)

@@ -43,6 +43,7 @@ struct Node {
     cpu_total: u64,
     memory_total: u64,
     memory_available: u64,
+    memory_anonymous: u64,
 }
 
 fn value(number: &Option<v1::UInt64Value>) -> u64 {
@@ -107,6 +108,7 @@ impl Stats {
             let cpu: u64 = mine.iter().filter_map(|s| s.cpu_now).sum();
             let total: u64 = mine.iter().map(|s| s.cpu_total).sum();
             let working_set: u64 = mine.iter().map(|s| s.working_set).sum();
+            let (usage, rss): (u64, u64) = (mine.iter().map(|s| s.usage).sum(), mine.iter().map(|s| s.rss).sum());
             let containers: Vec<Value> = mine.into_iter().map(|s| container_summary(s, &time)).collect();
             let own = volumes.iter().filter(|(claimed, _)| claimed.uid == pod.uid());
             let volumes: Vec<Value> = own.map(|(claimed, found)| volume_summary(claimed, found, &time)).collect();
@@ -115,7 +117,7 @@ impl Stats {
                 "startTime": status.and_then(|s| s.start_time),
                 "containers": containers,
                 "cpu": {"time": time, "usageNanoCores": cpu, "usageCoreNanoSeconds": total},
-                "memory": {"time": time, "workingSetBytes": working_set},
+                "memory": {"time": time, "workingSetBytes": working_set, "usageBytes": usage, "rssBytes": rss},
                 "volume": volumes,
             }));
         }
@@ -133,7 +135,7 @@ impl Stats {
                 "cpu": {"time": time, "usageNanoCores": cpu_now, "usageCoreNanoSeconds": node.cpu_total},
                 "memory": {"time": time, "availableBytes": node.memory_available,
                     "usageBytes": node.memory_total - node.memory_available,
-                    "workingSetBytes": node.memory_total - node.memory_available},
+                    "workingSetBytes": node.memory_total - node.memory_available, "rssBytes": node.memory_anonymous},
                 "fs": fs,
                 "runtime": {"imageFs": fs},
             },
@@ -274,7 +276,12 @@ fn node() -> Node {
     let ticks: Vec<u64> = line.split_whitespace().skip(1).filter_map(|v| v.parse().ok()).collect();
     // All times except idle and I/O wait. A tick is 10 ms on all supported systems.
     let busy: u64 = ticks.iter().enumerate().filter(|(at, _)| *at != 3 && *at != 4 && *at < 8).map(|(_, v)| v).sum();
-    Node { cpu_total: busy * 10_000_000, memory_total: field("MemTotal"), memory_available: field("MemAvailable") }
+    Node {
+        cpu_total: busy * 10_000_000,
+        memory_total: field("MemTotal"),
+        memory_available: field("MemAvailable"),
+        memory_anonymous: field("AnonPages"),
+    }
 }
 
 #[allow(clippy::cast_precision_loss)]

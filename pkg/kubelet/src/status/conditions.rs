@@ -7,9 +7,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::Inputs;
 use super::phase::{Phase, find, is_running, terminated_code};
 use crate::pod::{PodExt as _, is_sidecar};
+use crate::resize::Progress;
 
-/// This condition is removed when it no longer applies.
 pub const RESIZE_PENDING: &str = "PodResizePending";
+const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
+/// These conditions are removed when they no longer apply.
+pub const PASSING: [&str; 2] = [RESIZE_PENDING, RESIZE_IN_PROGRESS];
 const DISRUPTION: &str = "DisruptionTarget";
 const RESTARTING: &str = "AllContainersRestarting";
 pub const SCHEDULED: &str = "PodScheduled";
@@ -38,7 +41,9 @@ pub fn compute(
     inputs: &Inputs<'_>,
 ) -> Vec<PodCondition> {
     let old: Vec<PodCondition> = inputs.old.conditions.clone().unwrap_or_default();
-    let sandbox = (inputs.runtime.ready_sandbox().is_some(), "", String::new());
+    // The final phase is reported before the sandbox has stopped, and nothing starts in it anymore.
+    let has_ended = matches!(phase, Phase::Succeeded | Phase::Failed);
+    let sandbox = (inputs.runtime.ready_sandbox().is_some() && !has_ended, "", String::new());
     let containers = containers_ready(pod, phase, init, main);
     let ready = ready(pod, phase, &containers, &current_conditions(pod, &old));
     let ours = [
@@ -50,17 +55,11 @@ pub fn compute(
     let mut all: Vec<PodCondition> = ours
         .into_iter()
         .chain(restarting(pod, inputs).map(|verdict| (RESTARTING, verdict)))
+        .chain(resizing(inputs.resize))
         .map(|(kind, verdict)| {
             condition(kind, verdict, old.iter().find(|c| c.type_ == kind), pod.metadata.generation, inputs)
         })
         .collect();
-    if let Some(why) = inputs.resize_pending {
-        let before = old.iter().find(|c| c.type_ == RESIZE_PENDING);
-        let mut pending =
-            condition(RESIZE_PENDING, (true, "", why.message.clone()), before, pod.metadata.generation, inputs);
-        pending.reason = Some(why.reason.clone());
-        all.push(pending);
-    }
     if let Some(failure) = inputs.failure.filter(|failure| failure.is_disruption) {
         let verdict = (true, BY_KUBELET, failure.message.clone());
         let before = old.iter().find(|c| c.type_ == DISRUPTION);
@@ -69,9 +68,15 @@ pub fn compute(
     let ours: Vec<String> = all.iter().map(|c| c.type_.clone()).collect();
     let (scheduled, foreign): (Vec<_>, Vec<_>) =
         current_conditions(pod, &old).into_iter().partition(|c| c.type_ == SCHEDULED);
-    all.extend(foreign.into_iter().filter(|c| !ours.contains(&c.type_) && c.type_ != RESIZE_PENDING));
+    all.extend(foreign.into_iter().filter(|c| !ours.contains(&c.type_) && !PASSING.contains(&c.type_.as_str())));
     all.push(condition(SCHEDULED, good(), scheduled.first(), pod.metadata.generation, inputs));
     all
+}
+
+fn resizing(resize: &Progress) -> impl Iterator<Item = (&'static str, Verdict)> {
+    let pending = resize.pending.as_ref().map(|why| (RESIZE_PENDING, (true, why.reason, why.message.clone())));
+    let attempt = || resize.error.clone().map_or_else(good, |error| (true, "Error", error));
+    pending.into_iter().chain(resize.is_under_way.then(|| (RESIZE_IN_PROGRESS, attempt())))
 }
 
 /// Whether all containers are being restarted; `None` if they never were.

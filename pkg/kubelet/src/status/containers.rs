@@ -187,7 +187,7 @@ fn set_resources(container: &api::Container, status: &mut api::ContainerStatus, 
         return;
     };
     if status.container_id.is_some() {
-        status.allocated_resources = resources.requests.clone();
+        status.allocated_resources = container.resources.as_ref().and_then(|accepted| accepted.requests.clone());
         status.resources = Some(api::ResourceRequirements { claims: None, ..resources.clone() });
     }
 }

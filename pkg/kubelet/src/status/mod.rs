@@ -48,9 +48,9 @@ pub struct Inputs<'a> {
     pub runtime: &'a PodRuntimeStatus,
     pub probes: &'a ProbeResults,
     pub waiting: &'a HashMap<String, Waiting>,
-    /// The actual resources of running containers, and the reason why a resize is pending.
+    /// The actual resources of running containers.
     pub given: &'a crate::resize::Given,
-    pub resize_pending: Option<&'a Waiting>,
+    pub resize: &'a crate::resize::Progress,
     pub failure: Option<&'a PodFailure>,
     /// The node rejected the pod, so it never had any containers here.
     pub rejected: bool,
@@ -117,7 +117,7 @@ pub fn generate(pod: &Pod, inputs: &Inputs<'_>) -> PodStatus {
         nominated_node_name: old.nominated_node_name.clone(),
         observed_generation: generation,
         resources: inputs.given.of_pod().cloned(),
-        allocated_resources: inputs.given.of_pod().and_then(|given| given.requests.clone()),
+        allocated_resources: Some(crate::resources::pod_requests(pod.pod_spec())).filter(|all| !all.is_empty()),
         ..PodStatus::default()
     };
     status.conditions = Some(conditions::compute(pod, phase, &init_statuses, &statuses, inputs));

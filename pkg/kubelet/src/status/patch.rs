@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Map, Value, json};
 
-use super::conditions::{OWNED, RESIZE_PENDING, SCHEDULED, is_added_by_kubelet};
+use super::conditions::{OWNED, PASSING, SCHEDULED, is_added_by_kubelet};
 use crate::pod::PodExt as _;
 
 /// Fields that controllers and the scheduler write.
@@ -59,15 +59,15 @@ fn merged_list(field: &str, old: Option<&Value>, new: &Value) -> Value {
 }
 
 fn changed_conditions(old: &[PodCondition], new: &[PodCondition], now: Timestamp) -> Vec<Value> {
-    let is_pending = |c: &PodCondition| c.type_ == RESIZE_PENDING;
-    let over = old.iter().any(is_pending) && !new.iter().any(is_pending);
-    let removal = over.then(|| json!({"type": RESIZE_PENDING, "$patch": "delete"}));
+    let is_passing = |c: &PodCondition| PASSING.contains(&c.type_.as_str());
+    let over = old.iter().filter(|c| is_passing(c) && new.iter().all(|wanted| wanted.type_ != c.type_));
+    let removal = over.map(|c| json!({"type": c.type_, "$patch": "delete"}));
     let changed = new.iter().filter_map(|wanted| {
         let present = old.iter().find(|c| c.type_ == wanted.type_);
         // Another writer's reason for a disruption stays.
         let is_free = wanted.type_ == SCHEDULED || present.is_none_or(|present| present.status != "True");
         let is_ours =
-            OWNED.contains(&wanted.type_.as_str()) || is_pending(wanted) || is_added_by_kubelet(wanted) && is_free;
+            OWNED.contains(&wanted.type_.as_str()) || is_passing(wanted) || is_added_by_kubelet(wanted) && is_free;
         is_ours.then(|| changed_condition(present, wanted.clone(), now))?
     });
     changed.chain(removal).collect()

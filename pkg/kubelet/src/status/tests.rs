@@ -88,7 +88,7 @@ impl Case<'_> {
                 probes: &self.probes,
                 waiting: &self.waiting.iter().map(waiting).collect(),
                 given: &crate::resize::Given::default(),
-                resize_pending: None,
+                resize: &crate::resize::Progress::default(),
                 failure: None,
                 rejected: false,
                 node_ips: &[IpAddr::from([192, 0, 2, 1])],
@@ -180,6 +180,13 @@ fn conditions_say_what_is_missing() {
     let done = json!({"restartPolicy": "Never", "containers": [{"name": "a"}]});
     let done = Case { containers: &[("a", "0")], ..Case::new(done) }.status();
     assert_eq!(condition(&done, "Ready"), "False|PodCompleted");
+}
+
+#[test]
+fn a_finished_pod_is_not_ready_to_start_containers() {
+    let spec = json!({"restartPolicy": "Never", "containers": [{"name": "a"}]});
+    let finished = Case { containers: &[("a", "0")], ..Case::new(spec) }.status();
+    assert_eq!(condition(&finished, "PodReadyToStartContainers"), "False");
 }
 
 #[test]

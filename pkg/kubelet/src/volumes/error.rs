@@ -75,6 +75,8 @@ pub enum Step {
     NewMounter,
     /// The volume is not attached to the node yet.
     WaitForAttach,
+    /// The node cannot take more volumes of the driver, although its CSINode said so.
+    AttachmentLimit,
     /// The node itself failed to attach the volume.
     Attach,
     MountDevice,
@@ -93,7 +95,7 @@ impl Step {
             Self::NodeAffinity => "MountVolume.NodeAffinity check",
             Self::MountOptions => "MountVolume.MountOptionSupport check",
             Self::NewMounter => "MountVolume.NewMounter initialization",
-            Self::WaitForAttach | Self::Attach => "MountVolume.WaitForAttach",
+            Self::WaitForAttach | Self::AttachmentLimit | Self::Attach => "MountVolume.WaitForAttach",
             Self::MountDevice => "MountVolume.MountDevice",
             Self::SetUp => "MountVolume.SetUp",
             Self::NodeExpand => "NodeExpandVolume.NodeExpandVolume",

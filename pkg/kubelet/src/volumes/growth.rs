@@ -13,12 +13,15 @@ use crate::resources;
 /// The conditions about resizing, which are removed from a claim when its volume has grown.
 const CONDITIONS: [&str; 4] = ["FileSystemResizePending", "Resizing", "ControllerResizeError", "NodeResizeError"];
 
-/// The volume's size, if it is larger than recorded in the claim.
+/// The size to grow to, if the volume is larger than recorded in the claim. It can be less than the volume's, after the
+/// user has lowered a request that the node could not meet.
 pub fn size(spec: &Spec<'_>) -> Option<Quantity> {
     let size = spec.persistent_spec()?.capacity.as_ref()?.get("storage")?;
     let claim = &spec.persistent.as_ref()?.claim;
     let told = claim.status.as_ref()?.capacity.as_ref()?.get("storage")?;
-    (resources::whole(size) > resources::whole(told)).then(|| size.clone())
+    let allocated = claim.status.as_ref()?.allocated_resources.as_ref().and_then(|all| all.get("storage"));
+    let allocated = allocated.filter(|allocated| resources::whole(allocated) < resources::whole(size));
+    Some(allocated.unwrap_or(size)).filter(|size| resources::whole(size) > resources::whole(told)).cloned()
 }
 
 /// Records the new size in the claim, and reports it in Events of the claim and the pod.

@@ -22,6 +22,7 @@ mod nfs;
 mod ownership;
 mod payload;
 mod pod;
+mod selinux;
 mod spec;
 mod subpath;
 pub mod tokens;
@@ -46,7 +47,8 @@ pub use error::{Failure, Step, VolumeError};
 pub(crate) use error::{gone_is_fine, io_error};
 pub use folders::Folders;
 pub use image::fault as image_fault;
-pub use pod::{Part, PodVolumes, Troubles, has_selinux};
+pub use pod::{Part, PodVolumes, Troubles};
+pub use selinux::has_selinux;
 pub use spec::{Spec, claim_of};
 pub use subpath::open_file_inside;
 pub use usage::Claimed;
@@ -165,7 +167,7 @@ pub trait VolumePlugin: Send + Sync {
         Vec::new()
     }
 
-    /// Releases volumes that a crash left staged, once their driver has registered.
+    /// Releases the volumes of a driver that are staged although no pod uses them.
     async fn undo_rests(&self, _driver: &str) {}
 }
 
@@ -202,7 +204,7 @@ impl Plugins {
         self
     }
 
-    /// Releases volumes that a crash left staged, once their driver has registered.
+    /// Releases the volumes of a driver that are staged although no pod uses them.
     pub async fn undo_rests(&self, driver: &str) {
         for plugin in &self.all {
             plugin.undo_rests(driver).await;

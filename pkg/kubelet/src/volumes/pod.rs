@@ -20,7 +20,7 @@ use super::mount_table::{self, is_mounted, remove_tree, unmount_below};
 use super::spec::{ResolveError, Uses, resolve};
 use super::{
     Context, Failure, Made, Plugins, Remains, Request, Spec, Step, VolumeError, VolumePlugin, atomic_writer, container,
-    io_error,
+    has_selinux, io_error,
 };
 use crate::pod::{PodExt as _, is_safe_name};
 
@@ -265,11 +265,6 @@ fn is_ours(path: &Path, pods: &Path) -> bool {
     // The charts of drivers use the default path, which is a link here.
     let Ok(path) = path.canonicalize() else { return false };
     pods.starts_with(&path) || pods.parent().is_some_and(|root| path.starts_with(root))
-}
-
-/// Whether SELinux is enabled.
-pub fn has_selinux() -> bool {
-    Path::new("/sys/fs/selinux/enforce").exists()
 }
 
 /// Whether the setup of a volume on this node was completed.

@@ -19,7 +19,8 @@ pub fn bind(source: &Path, path: &str, target: &Path) -> Result<PathBuf, VolumeE
     }
     let root = open(CWD, source, OFlags::PATH | OFlags::DIRECTORY, ResolveFlags::empty());
     let root = root.map_err(io_error("opening the volume"))?;
-    let part = open_or_make(&root, path).map_err(io_error(format!("failed to prepare subPath {path:?}")))?;
+    let part = open_or_make(&root, &without_links(source, path))
+        .map_err(io_error(format!("failed to prepare subPath {path:?}")))?;
     make_target(&part, target).map_err(io_error("making the mount point"))?;
     if is_mounted(target) {
         // If the container is restarting, the old mount may show a file that has been replaced.
@@ -33,11 +34,22 @@ pub fn bind(source: &Path, path: &str, target: &Path) -> Result<PathBuf, VolumeE
 /// Opens a regular file of a volume for reading. A container may have put a pipe or a device in its place.
 pub fn open_file_inside(volume: &Path, path: &str) -> io::Result<std::fs::File> {
     let root = open(CWD, volume, OFlags::PATH | OFlags::DIRECTORY, ResolveFlags::empty())?;
-    let found = open(&root, Path::new(path), OFlags::PATH, INSIDE)?;
+    let found = open(&root, Path::new(&without_links(volume, path)), OFlags::PATH, INSIDE)?;
     if !rustix::fs::FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode).is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
     std::fs::File::open(format!("/proc/self/fd/{}", found.as_raw_fd()))
+}
+
+/// Replaces the links in the existing part of `path` if they end inside the volume, because the kernel refuses all
+/// absolute ones. The result is still opened with [`INSIDE`], so a link that changes meanwhile cannot lead out.
+fn without_links(volume: &Path, path: &str) -> String {
+    let resolve = |head: &Path| {
+        let (real, rest) = (volume.join(head).canonicalize().ok()?, Path::new(path).strip_prefix(head).ok()?);
+        let inside = Path::new(".").join(real.strip_prefix(volume.canonicalize().ok()?).ok()?);
+        Some(inside.components().chain(rest.components()).collect::<PathBuf>().to_str()?.to_owned())
+    };
+    Path::new(path).ancestors().find_map(resolve).unwrap_or_else(|| path.to_owned())
 }
 
 fn open(at: impl std::os::fd::AsFd, path: &Path, flags: OFlags, resolve: ResolveFlags) -> io::Result<OwnedFd> {
@@ -136,5 +148,17 @@ mod tests {
             let made = open_or_make(&root, path).expect("made");
             assert_eq!(rustix::fs::fstat(made).expect("it is there").st_mode & 0o7777, 0o2777, "{path}");
         }
+    }
+
+    #[test]
+    fn absolute_links_work_if_they_stay_inside() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let at = |path: &str| folder.path().join(path);
+        std::fs::create_dir(at("run")).and_then(|()| std::fs::write(at("run/file"), "")).expect("written");
+        std::os::unix::fs::symlink(at("run"), at("in")).expect("a link");
+        std::os::unix::fs::symlink("/etc", at("out")).expect("a link");
+        assert_eq!(without_links(folder.path(), "in/new/below"), "./run/new/below");
+        assert!(open_file_inside(folder.path(), "in/file").is_ok());
+        assert!(open_file_inside(folder.path(), "out/passwd").is_err());
     }
 }

@@ -17,6 +17,8 @@ use crate::volumes::Part;
 impl Worker {
     /// Stops all containers within the grace period. A shorter grace period takes effect immediately.
     pub(super) async fn terminate(&mut self) {
+        drop(tokio::time::timeout(RETRY_MAX, self.starting.lock()).await);
+        self.resize = crate::resize::Progress::default();
         loop {
             let desired = self.desired.lock().clone();
             let pod = desired.pod.clone();

@@ -43,15 +43,22 @@ impl Worker {
             self.failure = Some(PodFailure::new(reason::DEADLINE, message));
             return Ok(Next::Stop);
         }
+        let pod = &self.allocate(pod);
         self.kubelet.probes.sync(pod, &self.runtime, &self.changed);
-        self.resize(pod).await;
+        let resized = self.start_resize(pod).await;
+        self.finish_resize(pod).await;
         self.report(pod, false, false);
         if self.is_finished() {
             return Ok(Next::Stop);
         }
-        let actions = self.plan(pod);
+        let mut actions = self.plan(pod);
+        for (id, name) in resized {
+            actions.restart_for_resize(pod, id, name);
+        }
         // Content that changes (tokens, ConfigMaps) is renewed even if there is nothing to start.
-        self.prepare(pod).await?;
+        if let Next::Stop = self.prepare(pod).await? {
+            return Ok(Next::Stop);
+        }
         self.prepare_claims(pod).await?;
         if actions.is_empty() {
             return Ok(Next::Wait);
@@ -59,6 +66,7 @@ impl Worker {
         let outcome = self.act(pod, &actions).await;
         self.observe(pod).await?;
         self.given.follow(pod, &self.runtime);
+        self.finish_resize(pod).await;
         self.kubelet.probes.sync(pod, &self.runtime, &self.changed);
         self.report(pod, false, false);
         outcome?;
@@ -118,7 +126,7 @@ impl Worker {
     }
 
     /// Sets up the pod's folder, cgroup and volumes.
-    async fn prepare(&mut self, pod: &Arc<Pod>) -> Result<(), SyncError> {
+    async fn prepare(&mut self, pod: &Arc<Pod>) -> Result<Next, SyncError> {
         let kubelet = self.kubelet.clone();
         let folder = kubelet.folders().pod(pod.uid());
         make_folder(&folder)?;
@@ -151,7 +159,7 @@ impl Worker {
                 if let Some(at) = renew_at {
                     self.wake_at_time(at);
                 }
-                Ok(())
+                Ok(Next::Wait)
             }
             Err(error) if self.runtime.ready_sandbox().is_some() => {
                 // The pod keeps running with its current volumes, and a later change updates them. Only failed
@@ -161,7 +169,14 @@ impl Worker {
                 }
                 tracing::debug!(pod = pod.describe(), %error, "cannot update volumes");
                 self.wake_in(super::RETRY_MAX);
-                Ok(())
+                Ok(Next::Wait)
+            }
+            Err(troubles) if troubles.0.iter().any(|message| message.step == Step::AttachmentLimit) => {
+                let message = format!("Node has reached its volume attachment limit, rejecting pod. {troubles}");
+                let failure = PodFailure::new("VolumeAttachmentLimitExceeded", message);
+                kubelet.events.pod(pod, Warning, &failure.reason, &failure.message);
+                self.failure = Some(failure);
+                Ok(Next::Stop)
             }
             Err(troubles) => {
                 for message in troubles.0.iter().filter(|message| !message.is_early) {
@@ -248,6 +263,10 @@ impl Worker {
             _ => None,
         });
         let grace = probe_grace.map(|s| Duration::from_secs(u64::try_from(s).unwrap_or(0)));
+        if kill.reason == KillReason::Resize {
+            // The restart is no crash, and must not wait for the delay of earlier ones.
+            self.kubelet.crash_backoff.forget(&format!("{}/{}/", pod.uid(), kill.name));
+        }
         let request = kill::Request { id: &kill.id, name: &kill.name, message: &kill.message, grace };
         let turn = std::future::ready(());
         kill::kill_container(&self.kubelet, pod, self.runtime.ips(), &request, turn).await;
@@ -298,6 +317,7 @@ impl Worker {
                 pod_ips: &pod_ips,
                 users,
                 changed: &self.changed,
+                starting: &self.starting,
             };
             match session.start(&container).await {
                 Ok(_) => {

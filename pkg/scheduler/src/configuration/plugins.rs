@@ -64,15 +64,15 @@ pub const PLUGINS: &[(&str, &[Point])] = &[
     ("NodeResourcesBalancedAllocation", &[PreScore, Score]),
     ("ImageLocality", &[Score]),
     ("DefaultBinder", &[Bind]),
+    ("NodeDeclaredFeatures", &[PreFilter, Filter]),
 ];
 
 /// Upstream's plugins that Coracle lacks. They can be disabled, but not enabled.
-const ABSENT: [&str; 7] = [
+const ABSENT: [&str; 6] = [
     "AzureDiskLimits",
     "EBSLimits",
     "GCEPDLimits",
     "GangScheduling",
-    "NodeDeclaredFeatures",
     "PodGroupPodsCount",
     "TopologyPlacementGenerator",
 ];

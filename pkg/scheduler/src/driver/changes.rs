@@ -151,6 +151,7 @@ impl Driver {
 
     fn forget(&mut self, key: &ObjectKey, pod: &Arc<Pod>) {
         self.stop_waiting(key);
+        self.state.devices.forget(pod);
         if self.cluster.remove(&pod.metadata.uid) {
             self.note_about(Events::POD_GONE, Subject::Pod(pod.clone()));
         }
@@ -171,7 +172,9 @@ impl Driver {
                 let taints = old.spec.taints != node.spec.taints || old.spec.unschedulable != node.spec.unschedulable;
                 let labels = differs(old.metadata.labels != node.metadata.labels, Events::NODE_LABELS);
                 let room = differs(old.status.allocatable != node.status.allocatable, Events::NODE_ALLOCATABLE);
-                let kinds = labels.and(room).and(differs(taints, Events::NODE_TAINTS));
+                let features =
+                    differs(old.status.declared_features != node.status.declared_features, Events::NODE_FEATURES);
+                let kinds = labels.and(room).and(features).and(differs(taints, Events::NODE_TAINTS));
                 self.note_about(kinds, Subject::Node(node.clone()));
                 self.cluster.set_node(node);
             }

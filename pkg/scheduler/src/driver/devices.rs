@@ -107,7 +107,10 @@ impl Driver {
         let devices = &self.state.devices;
         match change {
             Changed::Claim(change) => return self.device_claim_changed(change),
-            Changed::Class(change) => devices.set_class(&change.key.name, change.new),
+            Changed::Class(change) => {
+                devices.set_class(&change.key.name, change.new);
+                self.note(Events::CLASSES);
+            }
             Changed::Slice(change) => devices.set_slice(&change.key.name, change.new),
             Changed::Rule(change) => devices.set_rule(&change.key.name, change.new),
         }
@@ -120,7 +123,7 @@ impl Driver {
         let is_free = new.and_then(allocation).is_none();
         let status = |claim: Option<&ResourceClaim>| claim.and_then(|claim| claim.status.clone());
         let matters = old.is_none() || status(old) != status(new);
-        if old.and_then(allocation).is_some() && is_free {
+        if old.and_then(allocation).is_some() && is_free || new.is_none() {
             self.note(Events::DEVICES);
         }
         self.state.devices.set_claim(&key, change.new);
@@ -136,8 +139,7 @@ impl Driver {
     /// Reserves devices on the pod's node. If they are gone, the pod is scheduled again.
     pub(super) fn reserve_devices(&mut self, key: &ObjectKey, pod: &Arc<Pod>, node: &Node) -> bool {
         let profile = self.profile_of(pod);
-        let timeout =
-            profile.and_then(|profile| profile.device_timeout).filter(|_| !pod.spec.resource_claims.is_empty());
+        let timeout = profile.and_then(|profile| profile.device_timeout).filter(|_| self.state.devices.concern(pod));
         let Some(timeout) = timeout else { return true };
         match self.state.devices.reserve(pod, node) {
             Ok(allotment) => {
@@ -243,6 +245,10 @@ impl Driver {
 
     /// No node fits the pod: takes the devices from one of its claims, if that gives it a choice of other nodes.
     pub(super) fn free_devices(&self, pod: &Arc<Pod>, error: &FitError) {
+        if let Some(claim) = error.rejection.as_ref().and_then(|_| self.state.devices.leftover(pod)) {
+            let writer = self.writer.clone();
+            self.shutdown.spawn(async move { writer.delete_claim(&claim).await });
+        }
         let profile = self.profile_of(pod);
         let timeout = profile.filter(|profile| profile.frees_devices).and_then(|profile| profile.device_timeout);
         let Some(timeout) = timeout.filter(|_| error.rejection.is_none() && !pod.spec.resource_claims.is_empty())

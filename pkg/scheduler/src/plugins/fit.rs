@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use super::Devices;
 use super::allocation::{Allocated, Balanced};
 use crate::cluster::{Cluster, NodeIndex, NodeInfo};
 use crate::configuration::arguments;
@@ -11,9 +12,13 @@ use crate::framework::{Filter, Plugin, Reason, Rejection, Score};
 use crate::resources::Resources;
 use crate::types::Pod;
 
-const WAKES: Events = Events::NODE_ADDED.and(Events::NODE_ALLOCATABLE).and(Events::POD_GONE).and(Events::POD_CHANGED);
+const WAKES: Events = Events::NODE_ADDED
+    .and(Events::NODE_ALLOCATABLE)
+    .and(Events::POD_GONE)
+    .and(Events::POD_CHANGED)
+    .and(Events::CLASSES);
 
-pub struct Fit(pub arguments::Fit);
+pub struct Fit(pub arguments::Fit, pub Devices);
 
 impl Plugin for Fit {
     fn name(&self) -> &'static str {
@@ -29,7 +34,7 @@ impl Plugin for Fit {
         let Subject::Node(node) = &event.subject else { return true };
         let (asked, has) = (pod.requests(), Resources::of_list(&node.status.allocatable));
         let other = |(name, amount): (&String, &i64)| {
-            self.ignores(name) || *amount <= has.other.get(name).copied().unwrap_or(0)
+            self.ignores(name) || self.1.has_class_for(name) || *amount <= has.other.get(name).copied().unwrap_or(0)
         };
         asked.cpu_milli <= has.cpu_milli
             && asked.memory <= has.memory
@@ -40,7 +45,8 @@ impl Plugin for Fit {
     fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
         let mut asked = pod.requests().clone();
         asked.other.retain(|name, _| !self.ignores(name));
-        Ok(Some(Box::new(FitFilter(asked))))
+        let claimable = asked.other.keys().filter(|name| self.1.has_class_for(name)).cloned().collect();
+        Ok(Some(Box::new(FitFilter { asked, claimable })))
     }
 
     fn pre_score(&self, pod: &Arc<Pod>, _: &mut Cluster, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
@@ -58,11 +64,15 @@ impl Fit {
     }
 }
 
-struct FitFilter(Resources);
+struct FitFilter {
+    asked: Resources,
+    /// Extended resources that come from a DeviceClass on nodes that do not offer them.
+    claimable: Vec<String>,
+}
 
 impl Filter for FitFilter {
     fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
-        let (asked, has, used) = (&self.0, &node.allocatable, &node.requested);
+        let (asked, has, used) = (&self.asked, &node.allocatable, &node.requested);
         if node.pods.len() as i64 + 1 > has.pods {
             return Err(Reason::new("Too many pods"));
         }
@@ -71,7 +81,9 @@ impl Filter for FitFilter {
         short("ephemeral-storage", asked.ephemeral_storage, has.ephemeral_storage, used.ephemeral_storage)?;
         for (name, amount) in &asked.other {
             let of = |resources: &Resources| resources.other.get(name).copied().unwrap_or(0);
-            short(name, *amount, of(has), of(used))?;
+            if of(has) > 0 || !self.claimable.contains(name) {
+                short(name, *amount, of(has), of(used))?;
+            }
         }
         Ok(())
     }

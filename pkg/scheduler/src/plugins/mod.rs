@@ -2,6 +2,7 @@
 
 mod allocation;
 mod devices;
+mod features;
 mod fit;
 mod image;
 mod interpod;
@@ -33,7 +34,7 @@ pub fn all(state: &State, arguments: &Arguments) -> Vec<Box<dyn Plugin>> {
         Box::new(node::TaintToleration),
         Box::new(node::Affinity::new(arguments.added_affinity.clone())),
         Box::new(node::Ports),
-        Box::new(fit::Fit(arguments.fit.clone())),
+        Box::new(fit::Fit(arguments.fit.clone(), state.devices.clone())),
         Box::new(volumes::VolumeRestrictions(state.volumes.clone())),
         Box::new(volumes::NodeVolumeLimits(state.volumes.clone())),
         Box::new(volumes::VolumeBinding(state.volumes.clone())),
@@ -43,5 +44,6 @@ pub fn all(state: &State, arguments: &Arguments) -> Vec<Box<dyn Plugin>> {
         Box::new(devices::DynamicResources::new(&state.devices, arguments.devices.binding_timeout)),
         Box::new(fit::BalancedAllocation(arguments.balance.resources.clone())),
         Box::new(image::ImageLocality),
+        Box::new(features::NodeDeclaredFeatures),
     ]
 }

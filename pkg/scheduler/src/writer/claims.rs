@@ -6,6 +6,8 @@
 use client::EventType;
 use http::Request;
 use k8s_openapi::api::resource::v1::ResourceClaim;
+use kube::Api;
+use kube::api::{DeleteParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use super::Writer;
@@ -23,6 +25,13 @@ fn path(claim: &ResourceClaim) -> String {
 impl Writer {
     /// Gives a pod's claims their devices, and reserves them for the pod.
     pub async fn allot(&self, pod: &Pod, allotment: &Allotment, devices: &Devices) -> Result<(), kube::Error> {
+        if let Some(own) = &allotment.extended {
+            let claims: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &pod.metadata.namespace);
+            let name = claims.create(&PostParams::default(), &own.claim).await?.metadata.name;
+            let status = json!({ "extendedResourceClaimStatus": { "resourceClaimName": name, "requestMappings": own.mappings } });
+            let patch = json!({ "metadata": { "uid": pod.metadata.uid }, "status": status });
+            self.patch(format!("{}/status", pod.path()), &patch).await?;
+        }
         for share in &allotment.shares {
             let version = self.reserve_claim(pod, share).await?;
             if share.allocation.is_some() {
@@ -48,9 +57,22 @@ impl Writer {
         Ok(answer["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Removes the pod from the users of its claims.
+    /// Deletes a claim that the scheduler created for a pod that did not get its node.
+    pub async fn delete_claim(&self, claim: &ResourceClaim) {
+        let key = client::ObjectKey::of(claim);
+        let deletion = async {
+            self.patch_claim(claim, "", json!({ "metadata": { "$deleteFromPrimitiveList/finalizers": [FINALIZER] } }))
+                .await?;
+            let preconditions = Some(Preconditions { uid: claim.metadata.uid.clone(), resource_version: None });
+            let claims: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &key.namespace);
+            claims.delete(&key.name, &DeleteParams { preconditions, ..DeleteParams::default() }).await.map(drop)
+        };
+        log_failure(claim, deletion.await, "cannot delete the claim");
+    }
+
+    /// Removes the pod from the users of its claims. The next attempt deletes the one for its extended resources.
     pub async fn release(&self, pod: &Pod, allotment: &Allotment) {
-        for Share { claim, .. } in &allotment.shares {
+        for Share { claim, .. } in allotment.shares.iter().filter(|share| share.claim.metadata.uid.is_some()) {
             let user = json!({ "$patch": "delete", "uid": pod.metadata.uid });
             let patch = json!({ "status": { "reservedFor": [user] } });
             self.try_patch(claim, patch, "cannot release the claim").await;
@@ -70,22 +92,32 @@ impl Writer {
         self.event(pod, pod, EventType::Normal, ("BindingConditionsPending", "Scheduling"), &text);
     }
 
-    /// Logs an error, unless the claim has changed or is gone.
     async fn try_patch(&self, claim: &ResourceClaim, patch: Value, failure: &str) {
-        match self.patch_claim(claim, "/status", patch).await {
-            Ok(_) => {}
-            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {}
-            Err(error) => tracing::warn!(claim = %client::ObjectKey::of(claim), %error, "{failure}"),
-        }
+        log_failure(claim, self.patch_claim(claim, "/status", patch).await.map(drop), failure);
     }
 
-    /// Patches the claim if it is still the same one.
+    /// Patches the claim if it is still the same one. A claim that the scheduler has just created has no known UID.
     async fn patch_claim(&self, claim: &ResourceClaim, part: &str, mut patch: Value) -> Result<Value, kube::Error> {
-        patch["metadata"]["uid"] = json!(claim.metadata.uid);
-        let request = Request::patch(format!("{}{part}", path(claim)))
+        if let Some(uid) = &claim.metadata.uid {
+            patch["metadata"]["uid"] = json!(uid);
+        }
+        self.patch(format!("{}{part}", path(claim)), &patch).await
+    }
+
+    async fn patch(&self, path: String, patch: &Value) -> Result<Value, kube::Error> {
+        let request = Request::patch(path)
             .header("content-type", "application/strategic-merge-patch+json")
             .body(patch.to_string().into_bytes())
             .map_err(kube::Error::HttpError)?;
         self.client.request(request).await
+    }
+}
+
+/// Logs an error, unless the claim has changed or is gone.
+fn log_failure(claim: &ResourceClaim, outcome: Result<(), kube::Error>, failure: &str) {
+    match outcome {
+        Ok(()) => {}
+        Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {}
+        Err(error) => tracing::warn!(claim = %client::ObjectKey::of(claim), %error, "{failure}"),
     }
 }

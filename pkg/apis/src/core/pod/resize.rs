@@ -19,6 +19,11 @@ pub fn prepare(new: &mut Object, old: &Object) {
     }
     let Some(spec) = spec_mut(new) else { return };
     for list in LISTS {
+        if !has_same_names(&wanted, old.field("spec"), list) {
+            // Validation refuses them.
+            copy(spec, &wanted, list);
+            continue;
+        }
         spec.each(list, |container| {
             let name = container.text("name").to_owned();
             let Some(wanted) = wanted.list(list).iter().find(|c| c.text("name") == name) else { return };
@@ -31,6 +36,29 @@ pub fn prepare(new: &mut Object, old: &Object) {
 }
 
 const LISTS: [&str; 2] = ["initContainers", "containers"];
+
+fn has_same_names(new: &Value, old: &Value, list: &str) -> bool {
+    new.list(list).iter().map(|c| c.text("name")).eq(old.list(list).iter().map(|c| c.text("name")))
+}
+
+/// A resize keeps all containers in their places.
+fn moved(new: &Value, old: &Value) -> ErrorList {
+    let mut errors = ErrorList::new();
+    for list in LISTS {
+        let at = Path::new("spec").child(list);
+        if new.list(list).len() != old.list(list).len() {
+            errors.push(Error::forbidden(&at, format!("{list} may not be added or removed on resize")));
+            continue;
+        }
+        for (i, (new, old)) in new.list(list).iter().zip(old.list(list)).enumerate() {
+            if new.text("name") != old.text("name") {
+                let why = format!("{list} may not be renamed or reordered on resize");
+                errors.push(Error::forbidden(&at.index(i).child("name"), why));
+            }
+        }
+    }
+    errors
+}
 
 fn copy(to: &mut Map<String, Value>, from: &Value, field: &str) {
     match from.get(field) {
@@ -47,7 +75,11 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
     if old.field("spec").field("os").text("name") == "windows" {
         return refused("windows pods cannot be resized");
     }
-    let mut errors = validate_common(new);
+    let mut errors = moved(new.field("spec"), old.field("spec"));
+    if !errors.is_empty() {
+        return errors;
+    }
+    errors.extend(validate_common(new));
     let at = Path::new("spec");
     if old.field("status").text("qosClass") != qos::class(new) {
         let class = new.field("status").text("qosClass");

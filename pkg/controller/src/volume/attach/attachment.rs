@@ -31,9 +31,27 @@ struct Spec {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "WireSource")]
+struct Source(CompactString);
+
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Source {
+struct WireSource {
     persistent_volume_name: CompactString,
+    inline_volume_spec: InlineSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct InlineSpec {
+    csi: Option<volume_binding::Csi>,
+}
+
+impl From<WireSource> for Source {
+    fn from(source: WireSource) -> Self {
+        let inline = source.inline_volume_spec.csi.map(|csi| csi::in_use(&csi.driver, &csi.volume_handle).into());
+        Self(inline.unwrap_or(source.persistent_volume_name))
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -64,9 +82,9 @@ impl Attachment {
         &self.spec.node_name
     }
 
-    /// The PersistentVolume; empty for an inline volume of a pod.
+    /// The PersistentVolume, or the name of an [inline](super::inline) volume.
     pub fn volume(&self) -> &CompactString {
-        &self.spec.source.persistent_volume_name
+        &self.spec.source.0
     }
 
     pub fn is_deleting(&self) -> bool {

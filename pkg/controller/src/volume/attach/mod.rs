@@ -6,6 +6,7 @@
 //! [`plan()`](plan::plan) decides.
 
 mod attachment;
+mod inline;
 mod notes;
 mod plan;
 
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use client::{Change, Index, ObjectKey, Scope, Store, WorkQueue};
 use compact_str::CompactString;
-use k8s_openapi::api::core::v1::{AttachedVolume, Node};
+use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
@@ -61,6 +62,7 @@ struct Memory {
 struct Attacher {
     context: Context,
     pods: Index<SlimPod>,
+    pods_of_disks: Index<SlimPod>,
     claims: Store<Claim>,
     volumes: Store<Volume>,
     volumes_of_claims: Index<Volume>,
@@ -82,6 +84,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     attachments.synced().await;
     let attacher = Arc::new(Attacher {
         pods: pods_by_claim(&pods.store()),
+        pods_of_disks: pods.store().index("disk", inline::names),
         claims: claims.store(),
         volumes: volumes.store(),
         volumes_of_claims: volumes.store().index("claim", |volume| {
@@ -145,12 +148,13 @@ impl Attacher {
     }
 
     fn on_pod(&self, change: &Change<SlimPod>) {
-        let Some(pod) = change.latest().filter(|pod| !pod.claims.is_empty()) else { return };
+        let Some(pod) = change.latest().filter(|pod| !pod.claims.is_empty() || !pod.disks.is_empty()) else { return };
         let needs = |pod: &Option<Arc<SlimPod>>| pod.as_deref().is_some_and(plan::needs_volumes);
         if change.new.is_none() {
             self.memory.lock().refused.retain(|(uid, _)| *uid != pod.uid);
         }
         if needs(&change.old) != needs(&change.new) {
+            inline::names(pod).iter().for_each(|name| self.look_at(name));
             for claim in &pod.claims {
                 let key = ObjectKey::new(&pod.namespace, &claim.name).to_string();
                 self.volumes_of_claims.get(&key).iter().for_each(|volume| self.look_at(&volume.name));
@@ -188,7 +192,7 @@ impl Attacher {
         self.look_at(one.volume());
         self.queue.add(Key::Node(one.node().clone()));
         if let Some(note) = notes::news(change.old.as_deref(), change.new.as_deref())
-            && let Some(volume) = self.volumes.get("", one.volume())
+            && let Some(volume) = self.volume(one.volume())
         {
             self.tell(self.wanted(&volume).get(one.node()), &note);
         }
@@ -203,28 +207,40 @@ impl Attacher {
 
 /// Queries.
 impl Attacher {
+    fn volume(&self, name: &CompactString) -> Option<Arc<Volume>> {
+        self.volumes.get("", name).or_else(|| inline::volume(name, self.inline_spec(name).as_ref()).map(Arc::new))
+    }
+
+    fn inline_spec(&self, name: &str) -> Option<PersistentVolumeSpec> {
+        self.pods_of_disks.get(name).iter().find_map(|pod| inline::spec(pod, name)).cloned()
+    }
+
     /// The pods that need the volume, by node.
     fn wanted(&self, volume: &Volume) -> Wanted {
         let mut wanted = Wanted::new();
-        let Some((_, owner)) = volume.csi.as_ref().zip(volume.claim.as_ref()).filter(|(csi, _)| self.attaches(csi))
-        else {
-            return wanted;
-        };
+        if volume.csi.as_ref().is_some_and(|csi| self.attaches(csi)) {
+            for pod in self.users(volume).into_iter().filter(|pod| plan::needs_volumes(pod)) {
+                if self.nodes.get("", &pod.node_name).is_some() {
+                    wanted.entry(pod.node_name.clone()).or_default().push(pod);
+                }
+            }
+        }
+        wanted
+    }
+
+    /// The pods that refer to the volume and may have it.
+    fn users(&self, volume: &Volume) -> Vec<Arc<SlimPod>> {
+        let Some(owner) = &volume.claim else { return self.pods_of_disks.get(&volume.name) };
         let claim = self.claims.get_key(&owner.key());
         let is_bound =
             |claim: &Claim| claim.uid == owner.uid && claim.volume == volume.name && claim.phase == ClaimPhase::Bound;
-        let Some(claim) = claim.filter(|claim| is_bound(claim)) else { return wanted };
+        let Some(claim) = claim.filter(|claim| is_bound(claim)) else { return Vec::new() };
         // An ephemeral volume's claim may belong to somebody else who was faster.
         let may_have = |pod: &SlimPod| {
             let mut uses = pod.claims.iter().filter(|one| one.name == claim.name);
             uses.any(|one| one.ephemeral.is_empty() || claim.controller() == Some(&pod.uid))
         };
-        for pod in self.pods.get(&claim.key().to_string()) {
-            if plan::needs_volumes(&pod) && may_have(&pod) && self.nodes.get("", &pod.node_name).is_some() {
-                wanted.entry(pod.node_name.clone()).or_default().push(pod);
-            }
-        }
-        wanted
+        self.pods.get(&claim.key().to_string()).into_iter().filter(|pod| may_have(pod)).collect()
     }
 
     /// Drivers attach their volumes unless they say otherwise.
@@ -260,7 +276,7 @@ impl Attacher {
             one.is_attached() && !one.is_deleting() && memory.leaving.get(one.name()) != Some(one.uid())
         };
         let there = self.of_nodes.get(node).into_iter().filter(|one| stays(one));
-        let volumes = there.filter_map(|one| self.volumes.get("", one.volume()).filter(|volume| is_for(&one, volume)));
+        let volumes = there.filter_map(|one| self.volume(one.volume()).filter(|volume| is_for(&one, volume)));
         let mut names: Vec<String> = volumes
             .filter_map(|volume| volume.csi.as_ref().map(|csi| csi::in_use(&csi.driver, &csi.volume_handle)))
             .collect();
@@ -283,7 +299,7 @@ fn is_for_one_node(volume: &Volume) -> bool {
 /// Actions.
 impl Attacher {
     async fn sync_volume(&self, name: &CompactString) -> SyncResult {
-        let volume = self.volumes.get("", name);
+        let volume = self.volume(name);
         let wanted = volume.as_deref().map(|volume| self.wanted(volume)).unwrap_or_default();
         let attachments = self.of_volumes.get(name).into_iter().filter(|one| one.is_ours());
         let places: Vec<Place> = attachments.map(|one| self.place(&one, volume.as_deref(), &wanted)).collect();
@@ -314,10 +330,9 @@ impl Attacher {
     async fn attach(&self, volume: Option<&Volume>, node: &str, wanted: &Wanted) -> Result<(), Error> {
         let Some((volume, csi)) = volume.and_then(|volume| Some((volume, volume.csi.as_ref()?))) else { return Ok(()) };
         let name = csi::attachment(&csi.driver, &csi.volume_handle, node);
-        let source = VolumeAttachmentSource {
-            persistent_volume_name: Some(volume.name.to_string()),
-            ..VolumeAttachmentSource::default()
-        };
+        let inline_volume_spec = self.inline_spec(&volume.name);
+        let persistent_volume_name = inline_volume_spec.is_none().then(|| volume.name.to_string());
+        let source = VolumeAttachmentSource { inline_volume_spec, persistent_volume_name };
         let object = VolumeAttachment {
             metadata: ObjectMeta { name: Some(name), ..ObjectMeta::default() },
             spec: VolumeAttachmentSpec { attacher: csi.driver.to_string(), node_name: node.to_owned(), source },

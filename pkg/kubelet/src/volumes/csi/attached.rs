@@ -97,8 +97,14 @@ impl Csi {
             Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => VolumeAttachment::default(),
             Err(error) => return Err(Failure::at(Step::WaitForAttach)(error)),
         };
+        let code = found.status.as_ref().and_then(|status| status.attach_error.as_ref()?.error_code);
+        let is_counted = object.is_some_and(|object| object.spec.node_allocatable_update_period_seconds.is_some());
         let context = match judge(found) {
             Ok(context) => context,
+            Err(why) if is_counted && code == Some(tonic::Code::ResourceExhausted as i32) => {
+                self.drivers.recount();
+                return Err(Failure::at(Step::AttachmentLimit)(why));
+            }
             Err(why) => {
                 request.context.objects.follow_attachment(&name);
                 return Err(Failure::at(Step::WaitForAttach)(why));

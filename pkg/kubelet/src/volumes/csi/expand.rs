@@ -30,11 +30,9 @@ enum Verdict {
 }
 
 impl Verdict {
-    fn of(code: Code) -> Self {
-        match code {
-            Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable | Code::ResourceExhausted | Code::Aborted => {
-                Self::Unknown
-            }
+    fn of(error: &csi::Error) -> Self {
+        match error.code {
+            _ if !error.is_final() => Self::Unknown,
             Code::InvalidArgument | Code::OutOfRange | Code::NotFound => Self::Infeasible,
             Code::FailedPrecondition => Self::NotNow,
             _ => Self::Failed,
@@ -64,7 +62,7 @@ impl Csi {
         let Err(error) = job.driver.node.expand(request).await else {
             return growth::tell(job.request, &size).await;
         };
-        let verdict = Verdict::of(error.code);
+        let verdict = Verdict::of(&error);
         if verdict != Verdict::Unknown {
             self.tell(claim, failure(claim, verdict, &error)).await?;
         }
@@ -146,14 +144,17 @@ mod tests {
         for (code, text, is_infeasible) in [(Code::Internal, "Internal", false), (Code::OutOfRange, "OutOfRange", true)]
         {
             let error = csi::Error { code, message: "full".into() };
-            let status = failure(&claim, Verdict::of(code), &error);
+            let status = failure(&claim, Verdict::of(&csi::Error { code, message: String::new() }), &error);
             let last = &status["conditions"][1];
             let expected = format!("failed to expand pvc with rpc error: code = {text} desc = full");
             assert_eq!((&last["type"], &last["message"]), (&json!("NodeResizeError"), &json!(expected)));
             assert_eq!(status["conditions"].as_array().map(Vec::len), Some(2));
             assert_eq!(status["allocatedResourceStatuses"]["storage"] == "NodeResizeInfeasible", is_infeasible);
         }
-        assert_eq!(Verdict::of(Code::Unavailable), Verdict::Unknown);
-        assert_eq!(Verdict::of(Code::FailedPrecondition), Verdict::NotNow);
+        assert_eq!(Verdict::of(&csi::Error { code: Code::Unavailable, message: String::new() }), Verdict::Unknown);
+        assert_eq!(
+            Verdict::of(&csi::Error { code: Code::FailedPrecondition, message: String::new() }),
+            Verdict::NotNow
+        );
     }
 }

@@ -41,6 +41,7 @@ impl Csi {
             node_name: self.node.clone(),
             attachment_id: attachment(driver, handle, &self.node),
             volume_lifecycle_mode: job.source.lifecycle().to_owned(),
+            selinux_context: job.source.selinux_context.clone(),
         }
     }
 
@@ -49,6 +50,8 @@ impl Csi {
         let (source, name) = (&job.source, job.request.spec.name());
         let data = self.data(job);
         let own = if source.is_device { self.places.device_data(name) } else { job.request.folder.clone() };
+        let staged = self.places.staged(&source.driver, &source.handle);
+        let is_first = !source.is_device && Data::load(&staged).is_none() && Data::load(&own).is_none();
         data.save(&own).map_err(io_error("writing down the volume"))?;
         if source.is_device {
             let target = self.target(true, &job.request.folder, name, job.request.context.pod.uid());
@@ -60,9 +63,8 @@ impl Csi {
         let path = if source.is_device {
             self.places.staged_device(name)
         } else {
-            let folder = self.places.staged(&source.driver, &source.handle);
-            data.save(&folder).map_err(io_error("writing down the volume"))?;
-            folder.join("globalmount")
+            data.save(&staged).map_err(io_error("writing down the volume"))?;
+            staged.join("globalmount")
         };
         std::fs::create_dir_all(&path).map_err(io_error("making the staging folder"))?;
         let request = v1::NodeStageVolumeRequest {
@@ -73,9 +75,14 @@ impl Csi {
             secrets: self.secret("NodeStageSecretRef", source.stage_secret.as_ref()).await?,
             volume_context: source.attributes.clone(),
         };
-        let staged = job.driver.node.stage(request).await;
+        let outcome = job.driver.node.stage(request).await;
+        if is_first && outcome.as_ref().is_err_and(csi::Error::is_final) {
+            // The driver has nothing to undo, and may refuse the call.
+            super::forget_staged(&path, &staged)?;
+            Data::remove(&own).map_err(io_error("forgetting the volume"))?;
+        }
         let step = if source.is_device { Step::SetUpDevice } else { Step::MountDevice };
-        staged.map_err(Failure::at(step))?;
+        outcome.map_err(Failure::at(step))?;
         Ok(Some(path))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Each volume has a record beside it on disk (see [`places`]), written before the driver is called and removed once
 //! the driver has released everything. So cleaning up needs no memory: it works the same after a crash, an upgrade or a
-//! normal end. A pod disappears from the API only when its volumes are released.
+//! normal end. A pod disappears from the API only when its volumes are unpublished.
 
 mod attached;
 mod expand;
@@ -20,6 +20,7 @@ use client::informer::Informer;
 use csi::v1;
 use csi::v1::volume_usage::Unit;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::CSIDriver;
 
 use self::attached::Announced;
@@ -29,9 +30,11 @@ use self::places::{Data, Places, published};
 use self::source::Source;
 use super::{
     Backing, Failure, Folders, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
+    selinux,
 };
 use crate::config::Config;
 use crate::drivers::{Driver, Drivers};
+use crate::failures::warn_once;
 use crate::node::FileSystem;
 use crate::pod::PodExt as _;
 use crate::turns::Turns;
@@ -63,10 +66,12 @@ impl VolumePlugin for Csi {
     }
 
     fn supports(&self, spec: &Spec<'_>) -> bool {
-        match spec.persistent_spec() {
-            Some(persistent) => persistent.csi.is_some(),
-            None => spec.volume.csi.is_some(),
-        }
+        Source::of(spec, &Pod::default()).is_some()
+    }
+
+    /// A volume that is mounted with a label cannot get another.
+    fn can_be_labelled(&self, made: &Made) -> bool {
+        !made.read_only && made.path.parent().and_then(Data::load).is_none_or(|data| data.selinux_context.is_empty())
     }
 
     fn backing(&self) -> Backing {
@@ -75,7 +80,7 @@ impl VolumePlugin for Csi {
 
     async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
         let pod = request.context.pod;
-        let source = Source::of(request.spec, pod).unwrap_or_default();
+        let mut source = Source::of(request.spec, pod).unwrap_or_default();
         let object = self.object(&source.driver).await?;
         source.check_lifecycle(object.as_deref()).map_err(Failure::at(Step::NewMounter))?;
         let again = object.as_ref().and_then(|object| object.spec.requires_republish) == Some(true);
@@ -93,6 +98,11 @@ impl VolumePlugin for Csi {
         let group = pod.pod_spec().security_context.as_ref().and_then(|context| context.fs_group);
         let group = group.filter(|_| driver.capabilities.mounts_for_group);
         let _turn = self.turns.of(&csi::in_use(&source.driver, &source.handle)).await;
+        if object.as_ref().is_some_and(|object| object.spec.se_linux_mount == Some(true)) && !source.is_device {
+            let staged = Data::load(&self.places.staged(&source.driver, &source.handle));
+            let wanted = selinux::mount_context(pod, &request.spec.volume.name);
+            source.mount_with(selinux::agree(wanted, staged.map(|data| data.selinux_context))?);
+        }
         let job = Job { request, source, object, driver, publish_context, group };
         let staging = self.stage(&job).await?;
         let path = match made {
@@ -121,7 +131,11 @@ impl VolumePlugin for Csi {
             } else {
                 self.places.staged(&data.driver_name, &data.volume_handle)
             };
-            unstage(&driver, &data, &staged, remains.is_device).await?;
+            match unstage(&driver, &data, &staged, remains.is_device).await {
+                // The pod may go. The record keeps the volume attached until a later call succeeds.
+                Err(_) if !remains.is_device => self.drivers.retry_unstaging(),
+                outcome => outcome?,
+            }
             if remains.is_device {
                 Data::remove(&data_folder).map_err(io_error("forgetting the volume"))?;
             }
@@ -162,7 +176,7 @@ impl VolumePlugin for Csi {
         names.chain(self.announced.names()).collect()
     }
 
-    /// A crash may have left volumes staged that no pod uses any more.
+    /// A crash or a failed call may have left volumes staged that no pod uses any more.
     async fn undo_rests(&self, name: &str) {
         let Ok(driver) = self.drivers.get(name) else { return };
         for (folder, data) in self.places.staged_by(name) {
@@ -172,9 +186,15 @@ impl VolumePlugin for Csi {
             if Data::load(&folder).is_none() || used.any(|other| other.is_same_volume(&data)) {
                 continue;
             }
-            tracing::info!(driver = name, volume = data.volume_handle, "releasing orphaned volume");
             if let Err(error) = unstage(&driver, &data, &folder, false).await {
-                tracing::warn!(driver = name, volume = data.volume_handle, %error, "cannot release volume");
+                warn_once!(
+                    &data.volume_handle,
+                    error,
+                    driver = name,
+                    volume = data.volume_handle,
+                    "cannot unstage volume, retrying"
+                );
+                self.drivers.retry_unstaging();
             }
             self.drivers.in_use.change();
         }
@@ -238,11 +258,13 @@ async fn unstage(driver: &Driver, data: &Data, folder: &Path, is_device: bool) -
         let request = v1::NodeUnstageVolumeRequest { volume_id, staging_target_path: driver.path(&path) };
         driver.node.unstage(request).await?;
     }
+    forget_staged(&path, folder)
+}
+
+/// Removes a staging path and the `folder` with its record. For a device, both are the same.
+fn forget_staged(path: &Path, folder: &Path) -> Result<(), VolumeError> {
     // Fails if the folder is not empty, because the driver may have left its mount.
-    gone_is_fine(std::fs::remove_dir(&path)).map_err(io_error(format!("removing {}", path.display())))?;
-    if is_device {
-        return Ok(());
-    }
+    gone_is_fine(std::fs::remove_dir(path)).map_err(io_error(format!("removing {}", path.display())))?;
     let forgotten = Data::remove(folder).and_then(|()| gone_is_fine(std::fs::remove_dir(folder)));
     forgotten.map_err(io_error("forgetting the volume"))
 }

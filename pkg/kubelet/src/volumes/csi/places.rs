@@ -26,6 +26,9 @@ pub struct Data {
     pub attachment_id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub volume_lifecycle_mode: String,
+    /// The SELinux label with which the volume is mounted, if any.
+    #[serde(rename = "seLinuxMountContext", skip_serializing_if = "String::is_empty")]
+    pub selinux_context: String,
 }
 
 impl Data {
@@ -131,6 +134,7 @@ mod tests {
             node_name: "n".into(),
             attachment_id: "csi-1".into(),
             volume_lifecycle_mode: "Persistent".into(),
+            selinux_context: String::new(),
         };
         data.save(&folder).expect("written");
         let text: serde_json::Value =

@@ -6,8 +6,9 @@ use csi::Capabilities;
 use csi::v1::VolumeCapability;
 use csi::v1::volume_capability::access_mode::Mode;
 use csi::v1::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
-use k8s_openapi::api::core::v1::{Pod, SecretReference};
+use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference};
 use k8s_openapi::api::storage::v1::CSIDriver;
+use volume_binding::in_tree::{InTree, Owner};
 
 use super::places::ephemeral_handle;
 use crate::pod::PodExt as _;
@@ -30,6 +31,8 @@ pub struct Source {
     pub stage_secret: Option<SecretReference>,
     pub publish_secret: Option<SecretReference>,
     pub expand_secret: Option<SecretReference>,
+    /// Empty unless the volume is mounted with an SELinux label.
+    pub selinux_context: String,
 }
 
 /// The driver does not support volumes with this lifecycle. The messages are upstream's.
@@ -47,9 +50,11 @@ fn quoted(modes: &[String]) -> String {
 
 impl Source {
     pub fn of(spec: &Spec<'_>, pod: &Pod) -> Option<Self> {
-        match spec.persistent_spec() {
+        let inline = || InTree::of(spec.volume).inline(&spec.volume.name, pod.namespace());
+        let inline = (spec.persistent.is_none() && spec.volume.csi.is_none()).then(inline).flatten();
+        match spec.persistent_spec().or(inline.as_ref()) {
             Some(persistent) => {
-                let source = persistent.csi.clone()?;
+                let source = persistent.csi.clone().or_else(|| translated(&spec.persistent.as_ref()?.volume))?;
                 Some(Self {
                     driver: source.driver,
                     handle: source.volume_handle,
@@ -63,6 +68,7 @@ impl Source {
                     stage_secret: source.node_stage_secret_ref,
                     publish_secret: source.node_publish_secret_ref,
                     expand_secret: source.node_expand_secret_ref,
+                    selinux_context: String::new(),
                 })
             }
             None => {
@@ -83,6 +89,12 @@ impl Source {
                 })
             }
         }
+    }
+
+    /// Adds the mount option for an SELinux label, unless it is empty.
+    pub fn mount_with(&mut self, context: String) {
+        self.mount_options.extend((!context.is_empty()).then(|| format!("context=\"{context}\"")));
+        self.selinux_context = context;
     }
 
     pub fn lifecycle(&self) -> &'static str {
@@ -148,6 +160,16 @@ impl Source {
         }
         context
     }
+}
+
+/// A PersistentVolume of a type that a driver has replaced.
+fn translated(volume: &PersistentVolume) -> Option<CSIPersistentVolumeSource> {
+    let (metadata, spec) = (&volume.metadata, volume.spec.as_ref()?);
+    let mark = |key: &str| {
+        [&metadata.labels, &metadata.annotations].into_iter().find_map(|map| map.as_ref()?.get(key).cloned())
+    };
+    let namespace = spec.claim_ref.as_ref().and_then(|claim| claim.namespace.as_deref()).unwrap_or_default();
+    InTree::of(spec).as_csi(&Owner { name: metadata.name.as_deref()?, namespace, mark: &mark })
 }
 
 fn mode(mode: Option<&str>, counts_writers: bool) -> Mode {

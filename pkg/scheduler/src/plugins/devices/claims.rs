@@ -43,7 +43,7 @@ pub fn users(claim: &ResourceClaim) -> impl Iterator<Item = &str> {
     users.map(|user| user.uid.as_str())
 }
 
-fn is_owned_by(claim: &ResourceClaim, pod: &Pod) -> bool {
+pub fn is_owned_by(claim: &ResourceClaim, pod: &Pod) -> bool {
     let mut owners = claim.metadata.owner_references.iter().flatten();
     owners.any(|owner| owner.controller == Some(true) && owner.uid == pod.metadata.uid)
 }

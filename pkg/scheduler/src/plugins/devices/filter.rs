@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::node_selector::NodeSelector;
-use device_allocation::{Plan, Steps};
+use device_allocation::{Failure, Plan, Steps};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 
 use super::claims::{allocation, is_lost, is_usable_on, nodes};
@@ -37,20 +37,32 @@ impl Plugin for DynamicResources {
     }
 
     fn wakes_on(&self) -> Events {
-        Events::DEVICES.and(Events::CLAIM).and(Events::POD_CHANGED).and(Events::NODE_ADDED).and(Events::NODE_LABELS)
+        Events::DEVICES
+            .and(Events::CLAIM)
+            .and(Events::POD_CHANGED)
+            .and(Events::NODE_ADDED)
+            .and(Events::NODE_LABELS)
+            .and(Events::NODE_ALLOCATABLE)
     }
 
     fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
-        if pod.spec.resource_claims.is_empty() {
+        if !self.devices.concern(pod) {
             return Ok(None);
         }
         let known = self.devices.0.read();
         let claims = known.claims_of(pod).map_err(Rejection)?;
+        let extended = known.claimable(pod).next().map(|_| (pod.clone(), claims.open.clone()));
+        let key = extended.as_ref().map(|_| super::extended::key(pod));
+        if let Some(key) = key.filter(|key| known.claims.contains_key(key) || known.pending.contains_key(key)) {
+            return Err(Rejection(format!(
+                "waiting for the removal of ResourceClaim {key}, which an earlier attempt created"
+            )));
+        }
         let plan = (!claims.open.is_empty()).then(|| known.plan(claims.open)).transpose().map_err(Rejection)?;
         let places = claims.allocated.iter().filter_map(|claim| nodes(allocation(claim)?)).collect();
         let is_lost = claims.allocated.iter().any(|claim| is_lost(claim, self.binding_timeout));
         let steps = Cell::new(STEPS_PER_POD);
-        Ok(Some(Box::new(Needs { devices: self.devices.clone(), places, is_lost, plan, steps })))
+        Ok(Some(Box::new(Needs { devices: self.devices.clone(), places, is_lost, plan, extended, steps })))
     }
 }
 
@@ -62,6 +74,8 @@ struct Needs {
     is_lost: bool,
     /// The claims without devices.
     plan: Option<Plan>,
+    /// The pod and those claims, if it needs another one for extended resources on some nodes.
+    extended: Option<(Arc<Pod>, Vec<Arc<ResourceClaim>>)>,
     steps: Cell<u32>,
 }
 
@@ -71,14 +85,22 @@ impl Filter for Needs {
         if self.is_lost || !self.places.iter().all(|nodes| is_usable_on(Some(nodes), node)) {
             return Err(Reason::unresolvable("resourceclaim not available on the node"));
         }
-        let Some(plan) = &self.plan else { return Ok(()) };
         let known = self.devices.0.read();
+        let with_extended = self.extended.as_ref().and_then(|(pod, open)| {
+            let own = known.extended(pod, node)?.claim;
+            Some(known.plan(open.iter().cloned().chain([own]).collect()))
+        });
+        let with_extended = with_extended.transpose().map_err(Reason::fatal)?;
+        let Some(plan) = with_extended.as_ref().or(self.plan.as_ref()) else { return Ok(()) };
         let all = self.steps.get();
         let mut steps = Steps(all.min(STEPS_PER_NODE));
         let before = steps.0;
         let outcome = plan.allocate(&known.inventory, &known.usage, view(node), &mut steps);
         self.steps.set(all - (before - steps.0));
-        outcome.map(drop).map_err(|failure| Reason::unresolvable(failure.to_string()))
+        outcome.map(drop).map_err(|failure| match failure {
+            Failure::Selector(why) => Reason::fatal(why),
+            failure => Reason::unresolvable(failure.to_string()),
+        })
     }
 }
 

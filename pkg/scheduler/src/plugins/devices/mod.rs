@@ -1,9 +1,10 @@
 //! DynamicResources: a pod with ResourceClaims needs a node that can use the right devices.
 //!
 //! [`Devices`] holds the state of claims and devices, including allocations that are not written yet. Pods without
-//! claims are ignored.
+//! claims are ignored, unless a DeviceClass stands behind one of their [`extended`] resources.
 
 mod claims;
+mod extended;
 mod filter;
 mod reservation;
 
@@ -16,6 +17,8 @@ use device_allocation::{Expressions, Inventory, Slice, Usage};
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, DeviceTaintRule, ResourceClaim};
 use parking_lot::RwLock;
 use volume_binding::is_older;
+
+use crate::types::Pod;
 
 pub use claims::{Readiness, allocation};
 pub use filter::DynamicResources;
@@ -38,6 +41,7 @@ struct Known {
 
 /// An allocation that the watch has not shown yet.
 struct Pending {
+    /// Empty for a claim that the scheduler creates.
     uid: String,
     allocation: AllocationResult,
     /// The claim's resourceVersion after the allocation was written.
@@ -49,7 +53,7 @@ impl Pending {
     fn is_settled(&self, claim: Option<&ResourceClaim>) -> bool {
         claim.is_none_or(|claim| {
             let is_later = |written: &String| !is_older(claim.resource_version(), written);
-            claim.metadata.uid.as_ref() != Some(&self.uid)
+            !self.uid.is_empty() && claim.metadata.uid.as_ref() != Some(&self.uid)
                 || allocation(claim).is_some()
                 || self.written.as_ref().is_some_and(is_later)
         })
@@ -93,6 +97,29 @@ impl Devices {
             Some(class) => classes.insert(name.into(), class),
             None => classes.remove(name),
         };
+    }
+
+    /// Whether a DeviceClass stands behind an extended resource.
+    pub fn has_class_for(&self, resource: &str) -> bool {
+        self.0.read().class_for(resource).is_some()
+    }
+
+    /// Whether the pod has claims, or may get one.
+    pub fn concern(&self, pod: &Pod) -> bool {
+        !pod.spec.resource_claims.is_empty()
+            || !pod.requests().other.is_empty() && self.0.read().claimable(pod).next().is_some()
+    }
+
+    /// The claim for the pod's extended resources, if an earlier attempt has left one behind.
+    pub fn leftover(&self, pod: &Pod) -> Option<Arc<ResourceClaim>> {
+        self.0.read().claims.get(&extended::key(pod)).filter(|claim| claims::is_owned_by(claim, pod)).cloned()
+    }
+
+    /// The pod is gone, so the watch may never show the claim for its extended resources.
+    pub fn forget(&self, pod: &Pod) {
+        if !pod.requests().other.is_empty() {
+            self.0.write().drop_pending(&extended::key(pod));
+        }
     }
 
     pub fn set_slice(&self, name: &str, slice: Option<Arc<Slice>>) {

@@ -8,6 +8,7 @@ use device_allocation::Steps;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 
 use super::claims::{allocation, is_lost, is_usable_on, nodes, readiness, uid, users};
+use super::extended::Extended;
 use super::filter::{STEPS_PER_NODE, view};
 use super::{Devices, Pending, Readiness};
 use crate::cluster::Cluster;
@@ -20,6 +21,8 @@ pub struct Allotment {
     pub shares: Vec<Share>,
     /// All claims of the pod.
     claims: Vec<ObjectKey>,
+    /// The one among them that must be created first.
+    pub extended: Option<Extended>,
 }
 
 #[derive(Clone, Debug)]
@@ -45,7 +48,9 @@ impl Devices {
     /// Chooses devices on the pod's node. From now on, they are nobody else's.
     pub fn reserve(&self, pod: &Pod, node: &Node) -> Result<Allotment, String> {
         let known = &mut *self.0.write();
-        let claims = known.claims_of(pod)?;
+        let mut claims = known.claims_of(pod)?;
+        let extended = known.extended(pod, node);
+        claims.open.extend(extended.iter().map(|own| own.claim.clone()));
         let keys = claims.allocated.iter().chain(&claims.open).map(|claim| ObjectKey::of(&**claim)).collect();
         let others = claims.allocated.into_iter().filter(|claim| users(claim).all(|user| user != pod.metadata.uid));
         let mut shares: Vec<Share> = others.map(|claim| Share { claim, allocation: None }).collect();
@@ -61,7 +66,7 @@ impl Devices {
                 shares.push(Share { claim: claim.clone(), allocation: Some(allocation) });
             }
         }
-        Ok(Allotment { shares, claims: keys })
+        Ok(Allotment { shares, claims: keys, extended })
     }
 
     /// Notes the claim's resourceVersion with the new allocation. The watch may already have shown it.
@@ -70,7 +75,10 @@ impl Devices {
         let key = share.key();
         if let Some(pending) = known.pending.get_mut(&key).filter(|pending| pending.uid == uid(&share.claim)) {
             pending.written = Some(version.to_owned());
-            known.settle(&key);
+            // The watch may not have shown a new claim at all.
+            if known.claims.contains_key(&key) || !uid(&share.claim).is_empty() {
+                known.settle(&key);
+            }
         }
     }
 
@@ -90,7 +98,8 @@ impl Devices {
         let known = self.0.read();
         let mut all = Readiness::Ready;
         for key in &allotment.claims {
-            let Some(claim) = known.claims.get(key) else {
+            let unseen = allotment.extended.as_ref().map(|own| &own.claim).filter(|_| known.pending.contains_key(key));
+            let Some(claim) = known.claims.get(key).or(unseen) else {
                 return Readiness::Failed(format!("could not find ResourceClaim {:?}", key.to_string()));
             };
             // Without conditions, nothing depends on what the watch shows.

@@ -205,3 +205,42 @@ fn only_unused_claims_lose_their_devices() {
     cluster.remove_node("a");
     assert!(devices.obstacle(&pod, &cluster, PATIENCE).is_none(), "there is no other node");
 }
+
+#[test]
+fn a_class_stands_behind_an_extended_resource() {
+    let (devices, mut cluster) = given();
+    let wanting = |name: &str| {
+        let spec = json!({ "containers": [{ "name": "c", "resources": { "requests": { "x.io/gpu": "1" } } }] });
+        read::<Pod>(json!({ "metadata": { "name": name, "namespace": "default", "uid": name }, "spec": spec }))
+    };
+    let (first, second) = (wanting("first"), wanting("second"));
+    assert_eq!(decide(&devices, &mut cluster, &first), Err("2 Insufficient x.io/gpu.".into()));
+    let class = json!({ "metadata": { "name": "gpu" }, "spec": { "extendedResourceName": "x.io/gpu" } });
+    devices.set_class("gpu", Some(read(class)));
+    assert_eq!(decide(&devices, &mut cluster, &first).as_deref(), Ok("b"));
+    let allotment = devices.reserve(&first, &node("b")).expect("the device");
+    devices.written(&allotment.shares[0], "7");
+    assert_eq!(devices.readiness(&allotment), Readiness::Ready);
+    assert_eq!(decide(&devices, &mut cluster, &second), Err("2 cannot allocate all claims.".into()));
+
+    let allocatable = json!({ "pods": "10", "x.io/gpu": "1" });
+    let with_plugin: Arc<Node> = read(json!({ "metadata": { "name": "a" }, "status": { "allocatable": allocatable } }));
+    cluster.set_node(with_plugin.clone());
+    assert_eq!(decide(&devices, &mut cluster, &second).as_deref(), Ok("a"));
+    assert!(devices.reserve(&second, &with_plugin).expect("nothing to reserve").shares.is_empty());
+}
+
+#[test]
+fn a_selector_that_fails_on_one_node_keeps_the_pod_from_all() {
+    let (devices, mut cluster) = given();
+    let device = json!({ "name": "y", "attributes": { "fast": { "bool": true } } });
+    let pool = json!({ "name": "a", "generation": 1, "resourceSliceCount": 1 });
+    let spec = json!({ "driver": "d", "pool": pool, "nodeName": "a", "devices": [device] });
+    devices.set_slice("t", Some(read(json!({ "metadata": { "name": "t" }, "spec": spec }))));
+    let selectors = json!([{ "cel": { "expression": "device.attributes['d'].fast" } }]);
+    devices
+        .set_class("fast", Some(read(json!({ "metadata": { "name": "fast" }, "spec": { "selectors": selectors } }))));
+    claim(&devices, "one", "fast", json!({}));
+    let outcome = decide(&devices, &mut cluster, &pod("p", &["one"]));
+    assert!(outcome.as_ref().is_err_and(|why| why.contains("CEL runtime error")), "{outcome:?}");
+}

@@ -36,6 +36,10 @@ fn only_amounts_of_cpu_and_memory_are_resized() {
         &[
             ("", &[]),
             ("spec.containers[0].resources.requests.cpu = 1500m", &[]),
+            (
+                "spec.containers[0].name = other",
+                &["spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize"],
+            ),
             ("spec.initContainers[0].resources.limits.memory = 3Gi", &[]),
             ("spec.containers[0].image = j ; spec.hostname = h ; metadata.labels = {\"a\":\"b\"}", &[]),
             (

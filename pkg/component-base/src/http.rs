@@ -1,0 +1,8 @@
+//! Rules that all HTTP servers share.
+
+use http::{Method, Request, Version};
+
+/// Whether the server must leave out the body of its response to a HEAD request. hyper does that only for HTTP/1.
+pub fn needs_empty_body<B>(request: &Request<B>) -> bool {
+    request.method() == Method::HEAD && request.version() == Version::HTTP_2
+}

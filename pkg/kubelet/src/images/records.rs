@@ -1,0 +1,158 @@
+//! Remembers the credentials that pulled each image, so that a pod cannot use a private image only because another pod
+//! has brought it to the node. Images that the kubelet did not pull are open to all, as with upstream's default policy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use cri::v1;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+/// The number of proofs that are kept for an image. Pods with others ask the registry again.
+const PROOFS_MAX: usize = 200;
+
+/// A login for a registry.
+#[derive(Clone, Debug)]
+pub struct Credential {
+    pub auth: v1::AuthConfig,
+    /// The UID of its Secret.
+    pub secret: String,
+}
+
+impl Credential {
+    /// A Secret whose password was rotated stays a proof, and so does a copy of the password in another Secret.
+    fn proofs(&self) -> [String; 2] {
+        let v1::AuthConfig { username, password, identity_token, registry_token, .. } = &self.auth;
+        let hash = Sha256::digest(format!("{username}\0{password}\0{identity_token}\0{registry_token}"));
+        [format!("secret:{}", self.secret), format!("login:{hash:x}")]
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    is_public: bool,
+    /// Oldest first.
+    proofs: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Saved {
+    /// By the id of the image.
+    pulled: BTreeMap<String, Record>,
+    /// Names of images whose pulls with credentials have begun. After a crash, they may be present without a record.
+    begun: BTreeSet<String>,
+    /// Records were lost, so any image without one may be private.
+    is_incomplete: bool,
+}
+
+pub struct Records {
+    file: PathBuf,
+    saved: Mutex<Saved>,
+}
+
+impl Records {
+    pub fn open(root_dir: &Path) -> Self {
+        let file = root_dir.join("pulled-images.json");
+        let saved = match std::fs::read(&file) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Saved::default()),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        let saved = saved.unwrap_or_else(|error| {
+            let advice = "to let all pods use all present images, delete the file and restart";
+            tracing::error!(file = %file.display(), %error, advice, "cannot read which images are private, so pods must pull them again");
+            Saved { is_incomplete: true, ..Saved::default() }
+        });
+        Self { file, saved: Mutex::new(saved) }
+    }
+
+    /// Whether a pod with these credentials may use a present image without asking the registry.
+    pub fn allow(&self, name: &str, id: &str, credentials: &[Credential]) -> bool {
+        let saved = self.saved.lock();
+        let Some(record) = saved.pulled.get(id) else { return !saved.is_incomplete && !saved.begun.contains(name) };
+        record.is_public || credentials.iter().flat_map(Credential::proofs).any(|proof| record.proofs.contains(&proof))
+    }
+
+    /// Notes a pull with credentials before it begins.
+    pub fn begin(&self, name: &str) {
+        let mut saved = self.saved.lock();
+        if saved.begun.insert(name.to_owned()) {
+            self.save(&saved);
+        }
+    }
+
+    /// Forgets an image that was removed from the node.
+    pub fn removed(&self, id: &str) {
+        let mut saved = self.saved.lock();
+        if saved.pulled.remove(id).is_some() {
+            self.save(&saved);
+        }
+    }
+
+    /// Notes the credential that pulled an image, or none.
+    pub fn pulled(&self, name: &str, id: &str, credential: Option<&Credential>) {
+        let mut saved = self.saved.lock();
+        saved.begun.remove(name);
+        let record = saved.pulled.entry(id.to_owned()).or_default();
+        record.is_public |= credential.is_none();
+        for proof in credential.iter().flat_map(|credential| credential.proofs()) {
+            record.proofs.retain(|known| *known != proof);
+            record.proofs.push(proof);
+        }
+        record.proofs.drain(..record.proofs.len().saturating_sub(PROOFS_MAX));
+        self.save(&saved);
+    }
+
+    /// Notes that a pull has failed without leaving an image behind.
+    pub fn failed(&self, name: &str) {
+        let mut saved = self.saved.lock();
+        if saved.begun.remove(name) {
+            self.save(&saved);
+        }
+    }
+
+    fn save(&self, saved: &Saved) {
+        let written = serde_json::to_vec(saved).map_err(std::io::Error::from);
+        let written = written.and_then(|bytes| pki::write_private(&self.file, &bytes).map_err(std::io::Error::other));
+        if let Err(error) = written {
+            tracing::error!(%error, file = %self.file.display(), "cannot save which images are private");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn login(secret: &str, password: &str) -> Credential {
+        Credential { auth: v1::AuthConfig { password: password.into(), ..Default::default() }, secret: secret.into() }
+    }
+
+    #[test]
+    fn a_private_image_needs_the_same_secret_or_login() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let records = Records::open(folder.path());
+        assert!(records.allow("app", "id", &[]), "an imported image");
+        records.begin("app");
+        assert!(!Records::open(folder.path()).allow("app", "id", &[]), "after a crash during the pull");
+        records.pulled("app", "id", Some(&login("s", "right")));
+        let records = Records::open(folder.path());
+        assert!(!records.allow("app", "id", &[]) && !records.allow("alias", "id", &[login("t", "wrong")]));
+        assert!(
+            records.allow("app", "id", &[login("s", "rotated")]) && records.allow("app", "id", &[login("t", "right")])
+        );
+        records.pulled("app", "id", None);
+        assert!(records.allow("app", "id", &[]), "the registry needs no login");
+    }
+
+    #[test]
+    fn a_damaged_file_opens_no_image() {
+        let folder = tempfile::tempdir().expect("a folder");
+        std::fs::write(folder.path().join("pulled-images.json"), "{").expect("written");
+        Records::open(folder.path()).pulled("public", "public-id", None);
+        let records = Records::open(folder.path());
+        assert!(!records.allow("app", "id", &[]) && records.allow("public", "public-id", &[]));
+    }
+}
