@@ -6,7 +6,7 @@
 //! [`operations`], the common path for the "API operations" of every kind, and at [`case`] for pods with volumes; then
 //! at any file of [`tests`].
 //!
-//! The end-to-end program runs all tests concurrently in its scenario `conformance`. Its example of the same name runs
+//! The end-to-end program runs all tests concurrently on two nodes: `e2e conformance`. Its example of the same name runs
 //! them against an existing server, such as upstream's, to check the tests themselves.
 
 /// Lists a module's tests by name.

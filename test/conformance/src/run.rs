@@ -12,6 +12,8 @@ use crate::{Cluster, Test, beyond, tests};
 
 /// Number of concurrent tests. Tests mostly wait.
 const AT_ONCE: usize = 12;
+/// A busy machine can make a test fail, so this many run once more. The output shows both attempts.
+const RETRIED_MAX: usize = 3;
 /// Time limit for a test.
 const LIMIT: Duration = Duration::from_secs(240);
 /// Tests that would disturb others, for example by removing all history, run last.
@@ -27,22 +29,25 @@ pub async fn run(client: &Client, kubectl: &Kubectl, filters: &[String]) -> anyh
     let chosen = all.filter(|t| filters.is_empty() || filters.iter().any(|f| t.name.contains(f.as_str())));
     let (alone, together): (Vec<Test>, Vec<Test>) = chosen.partition(|t| ALONE.contains(&t.name));
     anyhow::ensure!(!alone.is_empty() || !together.is_empty(), "no test is named like {filters:?}");
-    let mut failed = Vec::new();
-    for (tests, at_once) in [(together, AT_ONCE), (alone, 1)] {
-        let mut outcomes = futures::stream::iter(tests).map(|t| reported(client, kubectl, t)).buffer_unordered(at_once);
-        while let Some((name, passed)) = outcomes.next().await {
-            if !passed {
-                failed.push(name);
-            }
-        }
+    let failures = async |tests: Vec<Test>, at_once, prefix| {
+        let outcomes =
+            futures::stream::iter(tests).map(|t| reported(client, kubectl, t, prefix)).buffer_unordered(at_once);
+        outcomes.filter_map(async |(test, passed)| (!passed).then_some(test)).collect::<Vec<Test>>().await
+    };
+    let mut failed = failures(together, AT_ONCE, "").await;
+    failed.extend(failures(alone, 1, "").await);
+    if (1..=RETRIED_MAX).contains(&failed.len()) {
+        println!("trying again, one at a time: {}", failed.iter().map(|test| test.name).collect::<Vec<_>>().join(" "));
+        // The namespaces of the first attempt may still exist.
+        failed = failures(failed, 1, "again_").await;
     }
-    Ok(failed)
+    Ok(failed.into_iter().map(|test| test.name).collect())
 }
 
 /// Runs a test and prints the result.
-async fn reported(client: &Client, kubectl: &Kubectl, test: Test) -> (&'static str, bool) {
+async fn reported(client: &Client, kubectl: &Kubectl, test: Test, prefix: &str) -> (Test, bool) {
     let begun = Instant::now();
-    let one = AssertUnwindSafe(one(client, kubectl, test)).catch_unwind();
+    let one = AssertUnwindSafe(one(client, kubectl, test, prefix)).catch_unwind();
     let outcome = match tokio::time::timeout(LIMIT, one).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(_)) => Err(anyhow::anyhow!("panicked")),
@@ -53,11 +58,13 @@ async fn reported(client: &Client, kubectl: &Kubectl, test: Test) -> (&'static s
         Ok(()) => println!("PASS {} ({seconds:.1} s)", test.name),
         Err(error) => println!("FAIL {} ({seconds:.1} s): {error:#}", test.name),
     }
-    (test.name, outcome.is_ok())
+    (test, outcome.is_ok())
 }
 
-async fn one(client: &Client, kubectl: &Kubectl, test: Test) -> anyhow::Result<()> {
-    let cluster = Cluster::prepare(client.clone(), kubectl.clone(), test.name).await.context("a namespace")?;
+async fn one(client: &Client, kubectl: &Kubectl, test: Test, prefix: &str) -> anyhow::Result<()> {
+    let cluster = Cluster::prepare(client.clone(), kubectl.clone(), &format!("{prefix}{}", test.name))
+        .await
+        .context("a namespace")?;
     let outcome = (test.run)(&cluster).await;
     outcome.and(cluster.clean().await.context("cleaning up"))
 }

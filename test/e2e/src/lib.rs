@@ -2,8 +2,8 @@
 //!
 //! Everything runs in new network, mount and process namespaces, so a run does not affect the machine and leaves
 //! nothing behind. `e2e [FILTER…]` runs the scenarios whose names contain a filter, `e2e conformance [FILTER…]` the
-//! matching conformance tests, and `e2e hosts [--lanes N] [FILTER…]` the matching scenarios with several hosts, N at a
-//! time.
+//! matching conformance tests on two nodes, and `e2e hosts [--lanes N] [FILTER…]` the matching scenarios with several
+//! hosts, N at a time. `e2e lab COMMAND…` runs any command beside two nodes.
 
 pub mod cluster;
 pub mod families;
@@ -34,6 +34,8 @@ pub fn main() -> std::process::ExitCode {
     let outcome = match words.split_first() {
         Some((first, words)) if first == HOSTS && only.is_none() => hosts::lanes::run(words),
         _ if !host::is_inside() => return host::enter(),
+        Some((first, words)) if first == hosts::pair::CONFORMANCE => hosts::pair::conformance(words).map(|()| 0),
+        Some((first, words)) if first == "lab" => hosts::pair::lab(words).map(|()| 0),
         _ => only.map_or_else(run, run_one),
     };
     match outcome {
@@ -49,11 +51,7 @@ pub fn main() -> std::process::ExitCode {
 
 /// Runs the chosen scenarios in order on one cluster. Returns the number of failures.
 fn run() -> anyhow::Result<usize> {
-    let mut filters: Vec<String> = std::env::args().skip(1).collect();
-    if filters.first().is_some_and(|first| first == scenarios::CONFORMANCE) {
-        // The other arguments select its tests.
-        filters.truncate(1);
-    }
+    let filters: Vec<String> = std::env::args().skip(1).collect();
     let chosen: Vec<_> = scenarios::ALL
         .iter()
         .filter(|(name, _)| filters.is_empty() || filters.iter().any(|f| name.contains(f)))

@@ -115,9 +115,9 @@ fn with_all_sources() -> Case {
         .reads("/volume/memory_request", READABLE, "33554432")
 }
 
-/// Returns the allocatable amount of a resource on the only node, in whole units.
+/// Returns the allocatable amount of a resource on the nodes, which are alike, in whole units.
 pub async fn allocatable(cluster: &Cluster, resource: &str) -> anyhow::Result<String> {
     let nodes = cluster.of(NODE).items("").await?;
-    crate::must::must(nodes.len() == 1, "there is one node to compare with", &json!(nodes.len()))?;
+    anyhow::ensure!(!nodes.is_empty(), "there is no node to compare with");
     Ok(Quantity::from_value(&nodes[0]["status"]["allocatable"][resource])?.value().to_string())
 }

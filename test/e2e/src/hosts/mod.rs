@@ -17,6 +17,7 @@ pub mod lanes;
 mod life;
 mod losses;
 mod manual;
+pub mod pair;
 mod policies;
 mod power;
 mod scenarios;
@@ -281,13 +282,18 @@ impl Host {
 
     /// Returns the same for another address.
     pub fn kubectl_at(&self, address: &str) -> anyhow::Result<Kubectl> {
+        Ok(Kubectl::new(&self.kubeconfig_at(address)?))
+    }
+
+    /// Writes the administrator's kubeconfig for an address of this server, and returns its path.
+    pub fn kubeconfig_at(&self, address: &str) -> anyhow::Result<PathBuf> {
         let text = eventually(STOP_LIMIT, || {
             fs::read_to_string(self.kubeconfig()).with_context(|| format!("{} has no kubeconfig", self.name))
         })?;
         // kubectl takes a colon for the end of a path.
         let path = self.dir.join(format!("kubeconfig-{}.yaml", address.replace(':', "-")));
         fs::write(&path, text.replace("127.0.0.1", at(address, 0).trim_end_matches(":0")))?;
-        Ok(Kubectl::new(&path))
+        Ok(path)
     }
 
     /// Returns the administrator as an HTTP client of this server.

@@ -35,8 +35,26 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n clients wait --for=condition=Ready pod/shell --timeout=60s")?;
         let runtime = tokio::runtime::Runtime::new()?;
         runtime.block_on(kube_rs(&cluster.kubeconfig)).context("kube-rs")?;
+        endpoints(cluster)?;
         python(&cluster.kubeconfig).context("python")
     })
+}
+
+/// Paths and ports that monitoring and load balancers use.
+fn endpoints(cluster: &Cluster) -> anyhow::Result<()> {
+    let node = crate::families::at(host::node_ip(), 0);
+    for (scheme, port, code) in [("https", 6443, "2 200"), ("https", 10250, "2 401"), ("http", 10256, "1.1 200")] {
+        let url = format!("{scheme}://{}:{port}/healthz", node.trim_end_matches(":0"));
+        let head = host::shell(&format!("curl --silent --show-error --insecure --head {url}"))?;
+        ensure!(head.starts_with(&format!("HTTP/{code}")), "HEAD {url}: {head}");
+    }
+    let checks = cluster.kubectl.run("get --raw /metrics/slis")?;
+    ensure!(checks.contains(r#"kubernetes_healthcheck{name="etcd",type="readyz"} 1"#), "{checks}");
+    let summary = cluster.kubectl.run("get --raw /api/v1/nodes/node-1/proxy/stats/summary")?;
+    ensure!(serde_json::from_str::<serde_json::Value>(&summary)?["node"]["memory"]["rssBytes"].is_u64(), "{summary}");
+    let close_wait = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait")?;
+    ensure!(close_wait.trim() == "3600", "half-closed connections are kept for {close_wait} s");
+    Ok(())
 }
 
 async fn kube_rs(kubeconfig: &Path) -> anyhow::Result<()> {
@@ -106,4 +124,11 @@ fn python(kubeconfig: &Path) -> anyhow::Result<()> {
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(String::from_utf8_lossy(&output.stdout).contains("python ok"), "{error}");
     Ok(())
+}
+
+/// A client that returns refusals to the conformance tests instead of retrying.
+pub async fn conformance_client(kubeconfig: &std::path::Path) -> anyhow::Result<kube::Client> {
+    let mut config = kube_config(kubeconfig).await?;
+    config.default_retry = false;
+    Ok(kube::Client::try_from(config)?)
 }

@@ -1,5 +1,7 @@
 //! The life of CSI volumes, with `test/csi-driver` in place of a vendor's driver.
 
+mod failures;
+
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -198,6 +200,8 @@ fn stages(cluster: &mut Cluster, k: &Kubectl, driver: &Driver) -> anyhow::Result
     mounted(k, driver)?;
     expanded(k, driver)?;
     others(k, driver)?;
+    failures::stage_and_unstage(k, driver)?;
+    failures::limit(k)?;
     restarted(cluster, k, driver)?;
     gone(k, driver)
 }

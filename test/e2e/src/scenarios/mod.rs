@@ -5,7 +5,6 @@ mod claims;
 mod cli;
 mod clients;
 mod config;
-mod conformant;
 mod crash;
 mod devices;
 mod drivers;
@@ -27,14 +26,10 @@ mod wrong;
 
 use std::time::Duration;
 
-pub use self::clients::kube_client;
-pub use self::conformant::client as conformance_client;
+pub use self::clients::{conformance_client, kube_client};
 use crate::cluster::Cluster;
 
 pub type Scenario = fn(&mut Cluster) -> anyhow::Result<()>;
-
-/// The scenario that runs the conformance tests.
-pub const CONFORMANCE: &str = "conformance";
 
 pub const ALL: &[(&str, Scenario)] = &[
     ("web_deployment_is_reached_healed_scaled_and_rolled", web::deployment),
@@ -73,7 +68,6 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("other_clients_work", clients::all),
     ("an_operator_with_kube_rs_looks_after_its_objects", operators::with_kube_rs),
     ("an_operator_in_python_looks_after_its_objects", operators::in_python),
-    (CONFORMANCE, conformant::all),
     ("mistakes_get_one_clear_line", wrong::all),
     ("loops_run_as_their_own_processes", processes::loops),
     ("kill_loses_nothing_acknowledged", crash::twenty_kills),

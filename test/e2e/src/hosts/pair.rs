@@ -1,0 +1,69 @@
+//! A server and an agent: the cluster for the conformance tests, and for the judges in `test/upstream`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+
+use super::Host;
+use super::scenarios::{explained, wait_nodes};
+use crate::families::{Families, at};
+use crate::{conformance_client, host, refusals};
+
+/// The argument that runs the conformance tests.
+pub const CONFORMANCE: &str = "conformance";
+
+/// Starts both hosts and waits for their nodes.
+fn start() -> anyhow::Result<Vec<Host>> {
+    super::prepare()?;
+    let families = Families::of_run();
+    let mut hosts = vec![Host::start_with("server", 1, families)?, Host::start_with("agent", 2, families)?];
+    hosts.iter().try_for_each(own_logs)?;
+    hosts[0].launch(format!("server {}", families.flags().join(" ")).trim_end())?;
+    let join = format!("agent --server=https://{} --token={}", at(&hosts[0].address, 6443), hosts[0].token()?);
+    hosts[1].launch(&join)?;
+    wait_nodes(&hosts[0].kubectl()?, &mut hosts, 2)?;
+    Ok(hosts)
+}
+
+/// Gives a host its own `/var/log`, because kubelets remove the logs of pods that they do not know.
+fn own_logs(host: &Host) -> anyhow::Result<()> {
+    let logs = host.dir.join("log");
+    std::fs::create_dir_all(&logs)?;
+    host.run(&format!("mount --bind {} /var/log", logs.display())).map(drop)
+}
+
+/// Runs the tests of `test/conformance` whose names contain a filter, or all.
+pub fn conformance(filters: &[String]) -> anyhow::Result<()> {
+    explained(start()?, |hosts| {
+        let (kubectl, kubeconfig) = (hosts[0].kubectl()?, hosts[0].kubeconfig_at(&hosts[0].address)?);
+        let failed = tokio::runtime::Runtime::new()?.block_on(async {
+            conformance::run::run(&conformance_client(&kubeconfig).await?, &kubectl, filters).await
+        })?;
+        let refused = refusals::check_hosts(CONFORMANCE);
+        ensure!(failed.is_empty(), "{} tests failed: {}; {refused:?}", failed.len(), failed.join(" "));
+        refused
+    })
+}
+
+/// Runs a command beside the cluster, with `KUBECONFIG`, and with `LAB`, the folder of the hosts' folders. With
+/// `--third PROGRAM` first, a third host runs that program with the same variables.
+pub fn lab(words: &[String]) -> anyhow::Result<()> {
+    let (third, command) = match words {
+        [flag, program, command @ ..] if flag == "--third" => (Some(program), command),
+        command => (None, command),
+    };
+    let (program, arguments) = command.split_first().context("usage: e2e lab [--third PROGRAM] COMMAND…")?;
+    let mut hosts = start()?;
+    let environment = [("KUBECONFIG", hosts[0].kubeconfig_at(&hosts[0].address)?), ("LAB", host::work_dir())];
+    if let Some(program) = third {
+        let host = Host::start("third", 3)?;
+        own_logs(&host)?;
+        // It ends with its host.
+        drop(host.command(Path::new(program)).envs(environment.clone()).spawn()?);
+        hosts.push(host);
+    }
+    let status = Command::new(program).args(arguments).envs(environment).status().with_context(|| program.clone())?;
+    ensure!(status.success(), "{program} ended with {status}");
+    Ok(())
+}
