@@ -1,0 +1,58 @@
+# Runs upstream's kube-apiserver and etcd on loopback. Source it after lab.sh.
+port=${PORT:-16443}
+folder=$(mktemp -d)
+cleanup() {
+    jobs -p | xargs --no-run-if-empty kill 2>/dev/null || true
+    wait
+    rm -rf "$folder"
+}
+trap cleanup EXIT
+
+# start NAME COMMAND…: in the background, with a log in the folder.
+start() {
+    local name=$1
+    shift
+    "$@" >"$folder/$name.log" 2>&1 &
+}
+
+# until_true TEXT COMMAND…: waits up to a minute.
+until_true() {
+    local text=$1 deadline=$((SECONDS + 60))
+    shift
+    until "$@" >/dev/null 2>&1; do
+        if [ $SECONDS -gt $deadline ]; then
+            tail -n 20 "$folder"/*.log >&2
+            kubectl get pods,deployments,jobs,events -A >&2 || true
+            die "not seen: $text"
+        fi
+        sleep 0.2
+    done
+    say "$text"
+}
+
+# start_upstream [FLAG…]: starts both, and exports KUBECONFIG.
+start_upstream() {
+    need openssl openssl
+    install_missing
+    need_conda kube-apiserver kubernetes-server etcd
+    etcd=http://127.0.0.1:$((port + 1)) peer=http://127.0.0.1:$((port + 2))
+    start etcd "$programs/bin/etcd" --data-dir "$folder/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" \
+        --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer"
+    openssl genrsa -out "$folder/accounts.key" 2048 2>/dev/null
+    token=$(openssl rand -hex 16)
+    echo "$token,admin,admin,system:masters" >"$folder/tokens"
+    start kube-apiserver "$programs/bin/kube-apiserver" --etcd-servers "$etcd" --secure-port "$port" --bind-address 127.0.0.1 \
+        --advertise-address 127.0.0.1 --cert-dir "$folder/tls" --token-auth-file "$folder/tokens" --authorization-mode RBAC \
+        --service-account-issuer https://kubernetes.default.svc --service-account-key-file "$folder/accounts.key" \
+        --service-account-signing-key-file "$folder/accounts.key" --service-cluster-ip-range 10.43.0.0/16 --endpoint-reconciler-type none "$@"
+    cat >"$folder/kubeconfig" <<YAML
+apiVersion: v1
+kind: Config
+clusters: [{name: upstream, cluster: {server: "https://127.0.0.1:$port", certificate-authority: "$folder/tls/apiserver.crt"}}]
+users: [{name: admin, user: {token: "$token"}}]
+contexts: [{name: upstream, context: {cluster: upstream, user: admin}}]
+current-context: upstream
+YAML
+    export KUBECONFIG=$folder/kubeconfig
+    until_true "kube-apiserver is ready" kubectl get --raw /readyz
+}

@@ -1,0 +1,87 @@
+"""Compares the answers of two API servers."""
+
+import json
+import re
+from collections.abc import Iterator
+
+from changes import Place, field_of
+from server import Answer, Json
+
+SAME = "same"
+VERSION = "explained by a change since 1.34"
+LAX = "accepted here, refused upstream"
+STRICT = "refused here, accepted upstream"
+OBJECT = "different stored object"
+OWNERS = "different managedFields only"
+CODE = "both refuse, different status code"
+FIELDS = "both refuse, different fields or reasons"
+MESSAGE = "both refuse, different message"
+WARNINGS = "different warnings"
+OUTCOMES = [SAME, VERSION, LAX, STRICT, OBJECT, OWNERS, CODE, FIELDS, MESSAGE, WARNINGS]
+
+# What Kubernetes changed between 1.34 and 1.37, as patterns for the description of a difference.
+VERSION_CHANGES = {
+    "autoscalers have a generation": r'^HorizontalPodAutoscaler metadata.generation: .*"\(absent\)"',
+    "the action RestartAllContainers": r'supported values: "Restart"',
+    "lengths are counted in bytes": r"must be no more than \d+ (bytes|characters)",
+}
+
+
+def without_chance(text: str) -> str:
+    text = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UID", text)
+    text = re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "TIME", text)
+    text = re.sub(r"kube-api-access-\w{5}", "kube-api-access", text)
+    text = re.sub(r'([nN]odePort": ?)3\d{4}', r"\g<1>30000", text)
+    return re.sub(r"\b10\.43\.\d+\.\d+", "SERVICE-IP", text)
+
+
+def comparable(document: Json) -> Json:
+    document = json.loads(without_chance(json.dumps(document)))
+    metadata = document.get("metadata", {})
+    metadata.pop("resourceVersion", None)
+    # Their order depends on the clock.
+    metadata["managedFields"] = {f"{entry.get('manager')}/{entry['operation']}": entry for entry in metadata.get("managedFields", [])}
+    return document
+
+
+def differences(here: Json, there: Json, path: Place = ()) -> Iterator[str]:
+    if isinstance(here, dict) and isinstance(there, dict):
+        for key in sorted({*here, *there}, key=lambda key: (key == "metadata", key)):
+            yield from differences(here.get(key, "(absent)"), there.get(key, "(absent)"), (*path, key))
+    elif isinstance(here, list) and isinstance(there, list) and len(here) == len(there):
+        for index, pair in enumerate(zip(here, there)):
+            yield from differences(*pair, (*path, index))
+    elif here != there:
+        yield f"{field_of(path)}: here {json.dumps(here)}, upstream {json.dumps(there)}"
+
+
+def place_of(difference: str) -> str:
+    return difference.partition(": here ")[0]
+
+
+def causes(answer: Answer) -> set[tuple[str, str, str]]:
+    listed = (answer.body.get("details") or {}).get("causes") or [answer.body]
+    return {(cause.get("field", ""), cause.get("reason", ""), without_chance(cause.get("message", ""))) for cause in listed}
+
+
+def judge(here: Answer, there: Answer, known: set[str]) -> tuple[str, list[str]]:
+    """The outcome for two answers, and a description of each difference. Fields in `known` may differ."""
+    if here.code < 300 and there.code < 300:
+        if found := [line for line in differences(comparable(here.body), comparable(there.body)) if place_of(line) not in known]:
+            return (OWNERS if all(line.startswith("metadata.managedFields") for line in found) else OBJECT), found
+        found = [f"{'here' if text in here.warnings else 'upstream'}: {text}" for text in sorted({*here.warnings} ^ {*there.warnings})]
+        return (WARNINGS if found else SAME), found
+    ours, theirs = (causes(answer) if answer.code >= 300 else set() for answer in (here, there))
+    sides = [(f"here {here.code}", ours - theirs), (f"upstream {there.code}", theirs - ours)]
+    found = [f"{side}: {field}: {message}" for side, only in sides for field, _, message in sorted(only)]
+    if here.code != there.code:
+        return (LAX if here.code < 300 else STRICT if there.code < 300 else CODE), found
+    if {cause[:2] for cause in ours} != {cause[:2] for cause in theirs}:
+        return FIELDS, found
+    return (MESSAGE if found else SAME), found
+
+
+def version_change(kind: str, found: list[str]) -> str | None:
+    """The name of a change of Kubernetes, if such changes explain every difference."""
+    names = [next((name for name, pattern in VERSION_CHANGES.items() if re.search(pattern, f"{kind} {line}")), None) for line in found]
+    return names[0] if names and all(names) else None

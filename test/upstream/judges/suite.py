@@ -1,0 +1,98 @@
+"""Runs upstream's e2e.test against the cluster of `e2e lab`, and compares the results with the known differences."""
+
+import argparse
+import collections
+import csv
+import json
+import os
+import re
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from images import LAB, publish, start_registry
+
+KNOWN = Path(__file__).parent.parent / "known-differences.tsv"
+ALONE = r"\[Serial\]|\[Disruptive\]"
+
+
+@dataclass
+class Difference:
+    """A row of known-differences.tsv. `action` is `skip` or `fails`."""
+
+    action: str
+    blame: str
+    pattern: str
+    reason: str
+
+
+def known_differences() -> list[Difference]:
+    lines = [line for line in KNOWN.read_text().splitlines() if not line.startswith("#")]
+    return [Difference(**row) for row in csv.DictReader(lines, delimiter="\t", quoting=csv.QUOTE_NONE)]
+
+
+def run_tests(options: argparse.Namespace, name: str, arguments: list[str]) -> dict[str, str]:
+    """Runs ginkgo, and returns the state of each test that it started."""
+    report = LAB / f"{name}.json"
+    ginkgo = [options.ginkgo, "--no-color", "--timeout=24h", f"--json-report={report.name}", f"--output-dir={LAB}"]
+    own = ["--provider=skeleton", f"--kubeconfig={os.environ['KUBECONFIG']}", "--disable-log-dump"]
+    with (LAB / f"{name}.log").open("w") as log:
+        subprocess.run([*ginkgo, *arguments, options.e2e, "--", *own], stdout=log, stderr=subprocess.STDOUT, check=False)
+    if not report.exists():
+        sys.exit(f"error: ginkgo wrote no report; see {LAB / name}.log")
+    states = {}
+    for spec in json.loads(report.read_text())[0]["SpecReports"]:
+        is_test = spec["LeafNodeType"] == "It"
+        # Ginkgo also reports the tests outside the focus as skipped.
+        if (spec["NumAttempts"] > 0 and is_test) or spec["State"] == "failed":
+            words = [*(spec["ContainerHierarchyTexts"] or []), spec["LeafNodeText"] or spec["LeafNodeType"]]
+            states[" ".join(word for word in words if word)] = spec["State"]
+    return states
+
+
+def judge(states: dict[str, str], known: list[Difference]) -> int:
+    """Writes all results, prints those that need attention, and returns their number."""
+    tally: collections.Counter[str] = collections.Counter()
+    with (LAB / "results.tsv").open("w") as results:
+        for test, state in sorted(states.items()):
+            row = next((row for row in known if row.action == "fails" and re.search(row.pattern, test)), None)
+            if state == "passed":
+                verdict = "passed, but is listed as failing" if row else "passed"
+            elif state == "skipped":
+                verdict = "skipped itself"
+            else:
+                verdict = f"failed as listed ({row.blame})" if row else "failed"
+            tally[verdict] += 1
+            print(verdict, test, sep="\t", file=results)
+            if verdict in ("failed", "passed, but is listed as failing"):
+                print(f"{verdict}: {test}")
+    for verdict, count in sorted(tally.items()):
+        print(f"{count:5}  {verdict}")
+    print(f"Results and logs are in {LAB}.")
+    return tally["failed"]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="test/upstream/suite")
+    for name in ("--e2e", "--ginkgo", "--images"):
+        parser.add_argument(name, required=True, type=lambda text: Path(text).resolve())
+    parser.add_argument("--focus", default=r"\[Conformance\]")
+    parser.add_argument("--skip", action="append", default=[])
+    parser.add_argument("--lanes", type=int, default=8)
+    options = parser.parse_args()
+    known = known_differences()
+    start_registry()
+    for archive in sorted(options.images.glob("*.tar")):
+        publish(archive)
+    skipped = [*options.skip, *(row.pattern for row in known if row.action == "skip")]
+    chosen = [f"--focus={options.focus}", *(f"--skip={pattern}" for pattern in skipped)]
+    states = run_tests(options, "parallel", [*chosen, f"--skip={ALONE}", f"--procs={options.lanes}"])
+    states |= run_tests(options, "serial", [*chosen, "--label-filter=Serial && !Disruptive"])
+    if not states:
+        sys.exit(f"error: no test matches {options.focus}")
+    return int(judge(states, known) > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

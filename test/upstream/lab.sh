@@ -1,0 +1,46 @@
+# Shared by the judges. Source it after hack/lib/common.sh.
+case ${1:-} in
+    --help | -h) usage; exit 0 ;;
+esac
+export PYTHONDONTWRITEBYTECODE=1
+programs=$PWD/build/upstream
+
+# need_conda PROGRAM PACKAGE…: installs packages from conda-forge into $programs, unless it has the program.
+need_conda() {
+    local verb=create
+    [ ! -x "$programs/bin/$1" ] || return 0
+    command -v micromamba >/dev/null || die "micromamba is not on PATH: https://mamba.readthedocs.io/en/latest/installation"
+    [ ! -d "$programs/conda-meta" ] || verb=install
+    shift
+    say "downloading $* (once)"
+    micromamba "$verb" --quiet --yes --prefix "$programs" --override-channels --channel conda-forge "$@" >/dev/null
+}
+
+# Installs what the judges written in Python need.
+python=$PWD/build/python/bin/python
+need_judges() {
+    need zstd zstd
+    need_python
+    "$python" -c 'import yaml' 2>/dev/null || build/python/bin/pip install --quiet --disable-pip-version-check pyyaml
+}
+
+# Builds Coracle and the end-to-end program, unless BUILT is set.
+need_build() {
+    [ -z "${BUILT:-}" ] || return 0
+    need_rust
+    say "build"
+    cargo build --quiet -p coracle -p e2e
+}
+
+# in_lab [--third PROGRAM] COMMAND…: runs the command beside a new cluster of two nodes, in namespaces of their own.
+in_lab() {
+    [ "$(id -u)" = 0 ] || die "the nodes run real containers and need root"
+    need docker-registry docker-registry
+    need skopeo skopeo
+    need_judges
+    need_node_packages
+    hack/tools
+    hack/images
+    need_build
+    PATH=$PWD/build/tools:$PATH CORACLE_WORK_DIR=${CORACLE_WORK_DIR:-lab} "${CARGO_TARGET_DIR:-target}/debug/e2e" lab "$@"
+}
