@@ -8,6 +8,7 @@ mod local_volumes;
 mod logs;
 mod node_logs;
 mod query;
+mod running_pods;
 mod spdy;
 mod stats;
 mod stream;
@@ -141,6 +142,7 @@ async fn route(context: Arc<Context>, request: Request<Incoming>) -> Answer {
         ["healthz", "ping" | "log" | "syncloop"] if get => text(StatusCode::OK, "ok"),
         ["logs", ref path @ ..] if get => node_logs::serve(node_logs::FOLDER.as_ref(), path, &query),
         ["pods"] if get => pods(&context),
+        ["runningpods"] if get => running_pods::serve(&*context.kubelet.runtime).await,
         ["metrics"] if get => {
             metrics(component_base::metrics::render_plain() + &stats::volume_metrics(&context.kubelet).await)
         }

@@ -43,7 +43,8 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// Paths and ports that monitoring and load balancers use.
 fn endpoints(cluster: &Cluster) -> anyhow::Result<()> {
     let node = crate::families::at(host::node_ip(), 0);
-    for (scheme, port, code) in [("https", 6443, "2 200"), ("https", 10250, "2 401"), ("http", 10256, "1.1 200")] {
+    // As in Kubernetes, anonymous users have the verb `get` on /healthz, but not `head`.
+    for (scheme, port, code) in [("https", 6443, "2 403"), ("https", 10250, "2 401"), ("http", 10256, "1.1 200")] {
         let url = format!("{scheme}://{}:{port}/healthz", node.trim_end_matches(":0"));
         let head = host::shell(&format!("curl --silent --show-error --insecure --head {url}"))?;
         ensure!(head.starts_with(&format!("HTTP/{code}")), "HEAD {url}: {head}");
@@ -52,6 +53,8 @@ fn endpoints(cluster: &Cluster) -> anyhow::Result<()> {
     ensure!(checks.contains(r#"kubernetes_healthcheck{name="etcd",type="readyz"} 1"#), "{checks}");
     let summary = cluster.kubectl.run("get --raw /api/v1/nodes/node-1/proxy/stats/summary")?;
     ensure!(serde_json::from_str::<serde_json::Value>(&summary)?["node"]["memory"]["rssBytes"].is_u64(), "{summary}");
+    let running = cluster.kubectl.run("get --raw /api/v1/nodes/node-1/proxy/runningpods/")?;
+    ensure!(running.contains(r#""namespace":"clients""#), "{running}");
     let close_wait = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait")?;
     ensure!(close_wait.trim() == "3600", "half-closed connections are kept for {close_wait} s");
     Ok(())
