@@ -34,7 +34,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             ring_bytes_max: 64 << 20,
-            ring_age_max: Duration::from_secs(10 * 60),
+            ring_age_max: Duration::from_secs(9 * 60),
             pins_max: 32,
             pinned_bytes_max: 128 << 20,
         }

@@ -47,10 +47,11 @@ pub struct Config {
 impl Config {
     /// The default configuration.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
+        let history = mvcc::Limits::default();
         Self {
             data_dir: data_dir.into(),
-            history_bytes_max: 64 << 20,
-            history_age_max: Duration::from_secs(9 * 60),
+            history_bytes_max: history.ring_bytes_max,
+            history_age_max: history.ring_age_max,
             object_bytes_max: 3 << 19,
             write_timeout: Duration::from_secs(20),
             checkpoint_bytes: 16 << 20,
