@@ -22,6 +22,11 @@ impl Family {
         address.family() == self
     }
 
+    /// The family of an address or a range that is written as text.
+    pub fn of_text(text: &str) -> Self {
+        if text.contains(':') { Self::V6 } else { Self::V4 }
+    }
+
     pub fn other(self) -> Self {
         match self {
             Self::V4 => Self::V6,

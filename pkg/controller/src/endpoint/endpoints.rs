@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use client::{Cached as _, ObjectKey, Scope, Store, WorkQueue};
+use families::Family;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, ObjectReference, Service};
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
@@ -177,7 +178,7 @@ fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bo
 
 fn address(service: &Service, pod: &SlimPod) -> Option<EndpointAddress> {
     let primary = *super::families(service).first()?;
-    let ip = pod.ips.iter().find(|ip| super::is_of_family(ip, primary))?;
+    let ip = pod.ips.iter().find(|ip| Family::of_text(ip) == primary)?;
     if pod.is_finished() || (pod.is_deleting() && !publishes_not_ready(service)) {
         return None;
     }

@@ -52,8 +52,7 @@ fn families(service: &Service) -> Vec<Family> {
     if !named.is_empty() {
         return named;
     }
-    let has_v6 = spec.and_then(|spec| spec.cluster_ip.as_deref()).is_some_and(|ip| ip.contains(':'));
-    vec![if has_v6 { Family::V6 } else { Family::V4 }]
+    vec![spec.and_then(|spec| spec.cluster_ip.as_deref()).map_or(Family::V4, Family::of_text)]
 }
 
 fn is_headless(service: &Service) -> bool {
@@ -93,11 +92,6 @@ fn resolve(port: &ServicePort, pod: &SlimPod) -> Option<Port> {
         port: number,
         app_protocol: port.app_protocol.clone(),
     })
-}
-
-/// Whether an address or a range belongs to the family.
-fn is_of_family(ip: &str, family: Family) -> bool {
-    (family == Family::V6) == ip.contains(':')
 }
 
 /// Compares the parts of a pod that services depend on.

@@ -168,7 +168,7 @@ impl OfPod<'_> {
     pub(super) fn endpoint(&self, family: Family) -> Option<Endpoint> {
         let pod = self.pod;
         let addresses: Vec<String> =
-            pod.ips.iter().filter(|ip| super::is_of_family(ip, family)).map(|ip| ip.to_string()).collect();
+            pod.ips.iter().filter(|ip| Family::of_text(ip) == family).map(|ip| ip.to_string()).collect();
         if addresses.is_empty() || pod.is_finished() {
             return None;
         }

@@ -138,7 +138,7 @@ fn occupy(ranges: &mut Assigned, node: &Node) {
 /// Says that a node lacks an address family that the cluster got later: the ranges of a node cannot change.
 fn tell_missing(node: &Node, cluster_cidr: &PerFamily<IpNet>) {
     let ranges = node.spec.as_ref().and_then(|spec| spec.pod_cidrs.as_deref()).unwrap_or_default();
-    let has = |family: Family| ranges.iter().any(|range| range.contains(':') == (family == Family::V6));
+    let has = |family: Family| ranges.iter().any(|range| Family::of_text(range) == family);
     for family in cluster_cidr.families().filter(|family| !ranges.is_empty() && !has(*family)) {
         let node = node.name();
         tracing::warn!(
