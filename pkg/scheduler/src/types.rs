@@ -30,6 +30,7 @@ pub struct Metadata {
     pub namespace: String,
     pub uid: String,
     pub resource_version: String,
+    pub generation: i64,
     /// Shared by pods with equal labels.
     pub labels: Arc<Labels>,
     #[serde(deserialize_with = "is_present")]

@@ -145,7 +145,8 @@ impl Writer {
         let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
         let mut status = json!({"conditions": [{
             "type": "PodScheduled", "status": "False", "reason": reason, "message": message, "lastTransitionTime": now,
-        }]});
+            "observedGeneration": pod.metadata.generation,
+        }], "observedGeneration": pod.metadata.generation});
         match nominated {
             Nominated::Unchanged => {}
             Nominated::Nowhere => status["nominatedNodeName"] = Value::Null,

@@ -1,5 +1,6 @@
 //! The node as an API object: registration, status, and the heartbeat Lease.
 
+mod advertised;
 mod lease;
 mod machine;
 mod register;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::advertised::Advertised;
 use super::status::{Known, compute};
 use crate::failures::{in_time, warn_once};
 use crate::kubelet::Kubelet;
@@ -35,14 +36,21 @@ struct Reporter {
     nodes: Api<api::Node>,
     kubelet: Arc<Kubelet>,
     known: Known,
+    /// The resources that the server's copy had when it was last seen.
+    resources: Advertised,
     /// `None` if the server may have something else.
     written: Option<Written>,
 }
 
 /// Computes and sends the status until dropped. `doubt` is notified if the server's copy may have changed unseen.
 pub async fn run(client: client::Client, kubelet: Arc<Kubelet>, doubt: &Notify) {
-    let mut reporter =
-        Reporter { nodes: Api::all(client.clone()), kubelet: kubelet.clone(), known: Known::default(), written: None };
+    let mut reporter = Reporter {
+        nodes: Api::all(client.clone()),
+        kubelet: kubelet.clone(),
+        known: Known::default(),
+        resources: Advertised::default(),
+        written: None,
+    };
     kubelet.events.node(Normal, "Starting", "Starting kubelet.");
     let mut wait = STARTING;
     loop {
@@ -80,17 +88,25 @@ impl Reporter {
         let config = &self.kubelet.config;
         if self.written.is_none() {
             let node = in_time(self.nodes.get(&config.node_name)).await?;
+            self.resources = Advertised::of(&node);
             self.known.conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
         }
         let status = compute(&self.kubelet, &self.known).await;
         let computed = own_part(Some(&status));
         self.written
             .take_if(|last| last.computed != computed || last.at.elapsed() >= config.timings.node_status_report);
-        if self.written.is_some() {
+        let corrections = self.resources.corrections(&status);
+        if self.written.is_some() && corrections.is_empty() {
             return Ok(());
         }
-        let patch = Patch::Strategic(json!({"status": whole_addresses(&status)}));
+        self.written = None;
+        let mut tree = whole_addresses(&status);
+        for (name, amount) in corrections {
+            tree["allocatable"][name] = json!(amount);
+        }
+        let patch = Patch::Strategic(json!({"status": tree}));
         let node = in_time(self.nodes.patch_status(&config.node_name, &PatchParams::default(), &patch)).await?;
+        self.resources = Advertised::of(&node);
         self.written = Some(Written { computed, stored: own_part(node.status.as_ref()), at: Instant::now() });
         let before = std::mem::replace(&mut self.known.conditions, status.conditions.unwrap_or_default());
         self.announce(ready(&before));

@@ -113,6 +113,10 @@ impl Driver {
         } else if self.schedulers.contains_key(&pod.spec.scheduler_name) && !pod.is_deleting() {
             if !self.assumed.contains_key(&key) {
                 self.nominate(&key, change.old.as_deref(), &pod);
+                // The condition names the generation that it speaks of.
+                if change.old.as_ref().is_some_and(|old| old.metadata.generation != pod.metadata.generation) {
+                    self.said.remove(&key);
+                }
                 let gates = |pod: &Pod| pod.spec.scheduling_gates.len();
                 let is_news = change.old.is_none_or(|old| gates(&old) != gates(&pod));
                 let group = pod.group().filter(|_| is_news);

@@ -93,3 +93,21 @@ pub fn of_a_plugin(cluster: &mut Cluster) -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+/// An administrator advertises a resource in the node's status, as Kubernetes' documentation describes.
+pub fn of_an_administrator(cluster: &mut Cluster) -> anyhow::Result<()> {
+    in_namespace(cluster, "dongles", |cluster| {
+        let k = &cluster.kubectl;
+        let advertise = |amount: &str| {
+            let patch = format!(r#"{{"status":{{"capacity":{{"example.com/dongle":{amount}}}}}}}"#);
+            k.run(&format!("patch node node-1 --subresource=status --type=merge -p '{patch}'"))
+        };
+        k.apply(&pod("one", 1).replace("devices", "dongles").replace("sample", "dongle"))?;
+        let verdict = "-n dongles get pod one -o 'jsonpath={.status.conditions[0].reason} {.status.conditions[0].observedGeneration}'";
+        k.until(LIMIT, verdict, |text| text == "Unschedulable 1")?;
+        advertise("4")?;
+        k.run("-n dongles wait --for=condition=Ready pod/one --timeout=60s")?;
+        advertise("null")?;
+        k.until(LIMIT, "get node node-1 -o jsonpath={.status.allocatable}", |text| !text.contains("dongle")).map(drop)
+    })
+}

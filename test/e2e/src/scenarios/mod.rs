@@ -60,6 +60,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("pods_have_certificates", volumes::certificates),
     ("drivers_provision_attach_and_survive_restarts", drivers::life),
     ("devices_of_plugins_reach_containers", devices::of_a_plugin),
+    ("advertised_resources_can_be_used", devices::of_an_administrator),
     ("devices_of_claims_reach_containers", resources::of_claims),
     ("configuration_reaches_containers", config::all_sources),
     ("a_namespace_takes_its_contents_with_it", cli::namespace_deletion),
