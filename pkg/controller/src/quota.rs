@@ -36,8 +36,8 @@ const RECOUNT: Duration = Duration::from_secs(30);
 pub trait QuotaUsage: Send + Sync {
     /// The resources (group, plural) whose objects these limits count.
     fn resources(&self, hard: &[&str]) -> Vec<(String, String)>;
-    /// How much of the quota's limits the objects of one resource use together; objects outside its scope use nothing.
-    fn used(&self, quota: &Value, group: &str, resource: &str, objects: &[Value]) -> BTreeMap<String, String>;
+    /// How much of the quota's limits the objects of these resources use; objects outside its scope use nothing.
+    fn used(&self, quota: &Value, objects: &BTreeMap<(String, String), Vec<Value>>) -> BTreeMap<String, String>;
 }
 
 /// Resources that are watched for deletions because some quota counts them, each with its task.
@@ -118,6 +118,12 @@ impl Controller {
         }
     }
 
+    fn enqueue_all(&self) {
+        for quota in self.quotas.list() {
+            self.queue.add(ObjectKey::of(&*quota));
+        }
+    }
+
     async fn sync(self: &Arc<Self>, key: ObjectKey) -> SyncResult {
         let Some(quota) = self.quotas.get_key(&key) else { return Ok(None) };
         if quota.metadata.deletion_timestamp.is_some() {
@@ -130,6 +136,7 @@ impl Controller {
         // The rules read the limits from the status, as in admission.
         let mut tree = serde_json::to_value(&*quota)?;
         tree["status"]["hard"] = serde_json::to_value(&hard)?;
+        let mut listed = BTreeMap::new();
         for (group, plural) in self.usage.resources(&names) {
             let Some(resource) = self.resource(&group, &plural) else { continue };
             self.watch(&resource);
@@ -138,21 +145,19 @@ impl Controller {
                 Err(Error::Client(error)) if is_not_found(&error) => continue,
                 objects => objects?,
             };
-            for (name, amount) in self.usage.used(&tree, &group, &plural, &objects) {
-                if let Some(slot) = used.get_mut(&name) {
-                    *slot = Quantity(amount);
-                }
-            }
+            listed.insert((group, plural), objects);
         }
+        used.extend(self.usage.used(&tree, &listed).into_iter().map(|(name, amount)| (name, Quantity(amount))));
         let status = ResourceQuotaStatus { hard: Some(hard), used: Some(used) };
         write_status(&self.context.client, &*quota, status).await?;
         Ok(None)
     }
 
-    /// The resource as it is served. Quotas count only namespaced objects.
+    /// The resource as it is served. Quotas count only namespaced objects, but DeviceClasses say how claims count.
     fn resource(&self, group: &str, plural: &str) -> Option<Resource> {
         let served = self.served.lock();
-        served.iter().find(|r| r.group == group && r.plural == plural && r.namespaced).cloned()
+        let is_classes = (group, plural) == ("resource.k8s.io", "deviceclasses");
+        served.iter().find(|r| r.group == group && r.plural == plural && (r.namespaced || is_classes)).cloned()
     }
 
     /// Reacts to a change of the served kinds: some may have to be counted now, and others no longer.
@@ -160,9 +165,7 @@ impl Controller {
         *self.served.lock() = served.to_vec();
         let served: HashSet<&Resource> = served.iter().collect();
         self.watched.lock().retain(|resource, _| served.contains(resource));
-        for quota in self.quotas.list() {
-            self.queue.add(ObjectKey::of(&*quota));
-        }
+        self.enqueue_all();
     }
 
     /// Starts watching a resource, so that deleted objects are subtracted.
@@ -185,7 +188,9 @@ impl Controller {
             let mut changes = informer.subscribe();
             while let Some(change) = changes.next().await {
                 let Some(controller) = controller.upgrade() else { return };
-                if change.new.is_none() || (changes_count && change.old.is_some()) {
+                if change.key.namespace.is_empty() {
+                    controller.enqueue_all();
+                } else if change.new.is_none() || (changes_count && change.old.is_some()) {
                     controller.enqueue_namespace(&change.key.namespace);
                 }
             }

@@ -1,6 +1,6 @@
 //! Resource usage for the quota controller, computed by the rules that admission uses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use admission::quota;
 use component_base::clock::{Clock as _, SystemClock};
@@ -13,12 +13,9 @@ impl controller::QuotaUsage for AdmissionUsage {
         quota::watched_resources(hard.iter().copied())
     }
 
-    fn used(&self, quota: &Value, group: &str, resource: &str, objects: &[Value]) -> BTreeMap<String, String> {
-        let hard = quota["status"]["hard"].as_object();
-        let hard: BTreeSet<String> = hard.into_iter().flat_map(|hard| hard.keys().cloned()).collect();
+    fn used(&self, quota: &Value, objects: &BTreeMap<(String, String), Vec<Value>>) -> BTreeMap<String, String> {
         let now = i64::try_from(SystemClock.wall().as_secs()).unwrap_or(i64::MAX);
-        let counted = objects.iter().filter(|object| quota::matches(quota, group, resource, object));
-        let used = quota::used_by(group, resource, counted, &hard, now);
+        let used = quota::recount(quota, objects, now);
         used.into_iter().map(|(name, amount)| (name, amount.to_string())).collect()
     }
 }

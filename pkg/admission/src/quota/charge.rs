@@ -15,8 +15,10 @@ use apimachinery::{ApiError, ApiResult, GroupResource};
 use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
+use super::extended::extended_usage;
+use super::recount::{recount, watched_resources};
 use super::scopes::{is_terminating, matches};
-use super::usage::{counts, missing_constraints, resources_of, usage, used_by};
+use super::usage::{DEVICE_CLASSES, RESOURCE_CLAIMS, counts, is_extended_request, missing_constraints, usage};
 use crate::resources::{Amounts, add, amounts, mask, shown, subtract, to_value};
 use crate::{Attributes, Operation, Reader};
 
@@ -110,6 +112,9 @@ impl ResourceQuota {
                 subtract(&mut delta, &usage(a.group, a.resource, old, now));
             }
         }
+        if (a.group, a.resource) == RESOURCE_CLAIMS && hard.iter().any(|name| is_extended_request(name)) {
+            add(&mut delta, &self.extended_delta(a.namespace, new));
+        }
         delta = mask(&delta, &hard);
         delta.retain(|_, amount| !amount.is_zero());
         Ok((!delta.is_empty()).then_some(delta))
@@ -131,22 +136,26 @@ impl ResourceQuota {
         // Scopes are matched with the observed limits, so these are updated from the spec.
         counted["status"]["hard"] = quota.at("spec/hard").cloned().unwrap_or_default();
         let hard = amounts(counted.at("status/hard"));
-        let used = self.count(&counted, &hard.keys().cloned().collect());
+        let listed = |kind: (String, String)| (kind.clone(), self.list((&kind.0, &kind.1), quota.namespace()));
+        let objects = watched_resources(hard.keys().map(String::as_str)).into_iter().map(listed).collect();
+        let used = recount(&counted, &objects, (self.now)());
         counted["status"]["hard"] = to_value(&hard);
         counted["status"]["used"] = to_value(&used);
         counted
     }
 
-    fn count(&self, quota: &Value, hard: &BTreeSet<String>) -> Amounts {
-        let kinds: BTreeSet<(String, String)> = hard.iter().filter_map(|name| resources_of(name)).collect();
-        let mut used: Amounts = hard.iter().map(|name| (name.clone(), Default::default())).collect();
-        for (group, resource) in kinds {
-            let objects = self.reader.list(&GroupResource::new(&*group, &*resource), quota.namespace());
-            let meant =
-                objects.iter().map(|object| &**object).filter(|object| matches(quota, &group, &resource, object));
-            used.extend(used_by(&group, &resource, meant, hard, (self.now)()));
-        }
-        used
+    /// The extended resources that a new claim adds to those of the others.
+    fn extended_delta(&self, namespace: &str, claim: &Value) -> Amounts {
+        let [claims, classes, pods] =
+            [RESOURCE_CLAIMS, DEVICE_CLASSES, ("", "pods")].map(|kind| self.list(kind, namespace));
+        let others = || claims.iter().map(|claim| &**claim);
+        let mut delta = extended_usage(others().chain([claim]), &classes, &pods, (self.now)());
+        subtract(&mut delta, &extended_usage(others(), &classes, &pods, (self.now)()));
+        delta
+    }
+
+    fn list(&self, kind: (&str, &str), namespace: &str) -> Vec<Arc<Value>> {
+        self.reader.list(&GroupResource::new(kind.0, kind.1), if kind == DEVICE_CLASSES { "" } else { namespace })
     }
 }
 

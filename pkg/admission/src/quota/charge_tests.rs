@@ -121,3 +121,14 @@ async fn updates_charge_the_difference() {
         assert_eq!(used(&world, "q"), format!("services.nodeports={expected}"));
     }
 }
+
+#[tokio::test]
+async fn a_claim_is_charged_as_the_extended_resource_of_its_class() {
+    let class = json!({"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", "metadata": {"name": "gpu"},
+                       "spec": {"extendedResourceName": "a.io/gpu"}});
+    let world = World::new([quota("q", json!({"requests.a.io/gpu": "1"}), json!({"requests.a.io/gpu": "0"})), class]);
+    let claim = json!({"spec": {"devices": {"requests": [{"exactly": {"deviceClassName": "gpu", "count": 2}}]}}});
+    let create = ask(Operation::Create, "resource.k8s.io", "resourceclaims").named("c");
+    let error = ResourceQuota::new(world).charge(&create.attributes(), &claim, None).await.unwrap_err();
+    assert!(error.message().contains("requested: requests.a.io/gpu=2"), "{error}");
+}

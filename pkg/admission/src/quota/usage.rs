@@ -22,8 +22,11 @@ const ALIASED: &[&str] = &[
 const OBLIGING: &[&str] = &["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 const CLASS_MARK: &str = ".storageclass.storage.k8s.io/";
 /// Follows the name of a DeviceClass.
-const DEVICES_MARK: &str = ".deviceclass.resource.k8s.io/devices";
-const RESOURCE_CLAIMS: (&str, &str) = ("resource.k8s.io", "resourceclaims");
+pub(super) const DEVICES_MARK: &str = ".deviceclass.resource.k8s.io/devices";
+/// With this prefix, the name of a DeviceClass is an extended resource.
+pub(super) const IMPLICIT_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
+pub(super) const DEVICE_CLASSES: (&str, &str) = ("resource.k8s.io", "deviceclasses");
+pub(super) const RESOURCE_CLAIMS: (&str, &str) = ("resource.k8s.io", "resourceclaims");
 /// A request for all matching devices counts as the most that a claim can get.
 const DEVICES_MAX: i64 = 32;
 
@@ -42,7 +45,8 @@ pub fn counts(quota_resource: &str, group: &str, resource: &str) -> bool {
         return true;
     }
     if !group.is_empty() {
-        return (group, resource) == RESOURCE_CLAIMS && quota_resource.ends_with(DEVICES_MARK);
+        return (group, resource) == RESOURCE_CLAIMS
+            && (quota_resource.ends_with(DEVICES_MARK) || is_extended_request(quota_resource));
     }
     match resource {
         "pods" => is_pod_resource(quota_resource),
@@ -71,10 +75,14 @@ fn is_pod_resource(name: &str) -> bool {
 
 /// An extended resource, such as a device: its domain is not one of Kubernetes' own, or it stands for a DeviceClass.
 fn is_extended(name: &str) -> bool {
-    name.starts_with("deviceclass.resource.kubernetes.io/")
+    name.starts_with(IMPLICIT_PREFIX)
         || name
             .split_once('/')
             .is_some_and(|(domain, _)| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io"))
+}
+
+pub(super) fn is_extended_request(quota_resource: &str) -> bool {
+    quota_resource.strip_prefix("requests.").is_some_and(is_extended)
 }
 
 /// The kind (group, plural) that a quota resource counts.
@@ -189,26 +197,6 @@ fn add_devices(used: &mut Amounts, claim: &Value) {
             *used.entry(format!("{class}{DEVICES_MARK}")).or_default() += Quantity::new(count, Format::DecimalSi);
         }
     }
-}
-
-/// The total usage of `objects` for the `hard` resources of a quota, with zero for unused ones.
-pub fn used_by<'a>(
-    group: &str,
-    resource: &str,
-    objects: impl IntoIterator<Item = &'a Value>,
-    hard: &BTreeSet<String>,
-    now: i64,
-) -> Amounts {
-    let zero = |name: &String| (name.clone(), Quantity::ZERO);
-    let mut used: Amounts = hard.iter().filter(|name| counts(name, group, resource)).map(zero).collect();
-    for object in objects {
-        for (name, amount) in usage(group, resource, object, now) {
-            if let Some(total) = used.get_mut(&name) {
-                *total += amount;
-            }
-        }
-    }
-    used
 }
 
 /// Returns why a pod cannot be counted: a quota for compute resources requires every container to specify them.

@@ -18,8 +18,10 @@ impl QuotaUsage for Count {
         hard.iter().filter_map(split).collect()
     }
 
-    fn used(&self, _: &Value, group: &str, resource: &str, objects: &[Value]) -> BTreeMap<String, String> {
-        [(format!("count/{resource}.{group}"), objects.len().to_string())].into()
+    fn used(&self, _: &Value, objects: &BTreeMap<(String, String), Vec<Value>>) -> BTreeMap<String, String> {
+        let counts =
+            objects.iter().map(|((group, resource), all)| (format!("count/{resource}.{group}"), all.len().to_string()));
+        counts.collect()
     }
 }
 
