@@ -16,6 +16,8 @@ use crate::{Error, Event, EventKind, v1};
 pub struct Fake {
     state: Mutex<State>,
     events: broadcast::Sender<Event>,
+    /// Containers wait for this lock to start.
+    pub starts: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +35,7 @@ struct State {
 
 impl Default for Fake {
     fn default() -> Self {
-        Self { state: Mutex::default(), events: broadcast::channel(1024).0 }
+        Self { state: Mutex::default(), events: broadcast::channel(1024).0, starts: tokio::sync::Mutex::default() }
     }
 }
 
@@ -260,6 +262,7 @@ impl RuntimeService for Fake {
 
     async fn start_container(&self, id: &str) -> Result<()> {
         self.record("start_container", id)?;
+        drop(self.starts.lock().await);
         let mut state = self.state.lock();
         let started_at = state.tick();
         let (_, status, _) = state.containers.get_mut(id).ok_or_else(|| not_found(id))?;

@@ -103,6 +103,18 @@ async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
         std::fs::read_to_string(log).ok().filter(|text| text.contains("stdout F hello world"))
     };
     until("the pod's first words", greeted).await;
+    // containerd 2.1 finds the image of a volume by its id.
+    let mut ctr = std::process::Command::new("ctr");
+    let names = ctr.arg("--address").arg(options.socket()).args(["--namespace", "k8s.io", "images", "ls"]).output();
+    let names = String::from_utf8(names.expect("ctr runs").stdout).expect("text");
+    let digest = |name: &str| {
+        names
+            .lines()
+            .filter(|line| line.starts_with(name))
+            .map(|line| line.split_whitespace().nth(2))
+            .collect::<Vec<_>>()
+    };
+    assert!(digest("sha256:").contains(&digest("docker.io/test/busybox:1")[0]), "{names}");
     first.trigger();
     running.await.expect("no panic").expect("a clean end");
 

@@ -124,6 +124,8 @@ async fn clients_cannot_set_server_fields() {
     }
     let text = api.post(MAPS, &with(&config_map("b", "1"), "resourceVersion", json!("5"))).await.refused(500);
     assert_eq!(text, "resourceVersion should not be set on objects to be created");
+    // Validation and admission come first.
+    api.post(MAPS, &with(&config_map("B", "1"), "resourceVersion", json!("5"))).await.refused(422);
     let text = api.post(MAPS, &with(&config_map("b", "1"), "generation", json!(-1))).await.refused(422);
     assert_eq!(
         text,

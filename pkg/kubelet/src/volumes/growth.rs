@@ -17,7 +17,10 @@ const CONDITIONS: [&str; 4] = ["FileSystemResizePending", "Resizing", "Controlle
 /// user has lowered a request that the node could not meet.
 pub fn size(spec: &Spec<'_>) -> Option<Quantity> {
     let size = spec.persistent_spec()?.capacity.as_ref()?.get("storage")?;
-    let claim = &spec.persistent.as_ref()?.claim;
+    size_for(&spec.persistent.as_ref()?.claim, size)
+}
+
+fn size_for(claim: &PersistentVolumeClaim, size: &Quantity) -> Option<Quantity> {
     let told = claim.status.as_ref()?.capacity.as_ref()?.get("storage")?;
     let allocated = claim.status.as_ref()?.allocated_resources.as_ref().and_then(|all| all.get("storage"));
     let allocated = allocated.filter(|allocated| resources::whole(allocated) < resources::whole(size));
@@ -43,4 +46,18 @@ pub async fn tell(request: &Request<'_>, size: &Quantity) -> Result<(), Failure>
     context.events.pod(context.pod, Normal, "FileSystemResizeSuccessful", &message);
     context.events.about(client::recorder::reference(&**claim), Normal, "FileSystemResizeSuccessful", &message);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lowered_request_counts_instead_of_the_volumes_size() {
+        for (allocated, want) in [("9Gi", Some("9Gi")), ("4Gi", Some("4Gi")), ("1Gi", None)] {
+            let status = json!({"capacity": {"storage": "1Gi"}, "allocatedResources": {"storage": allocated}});
+            let claim = serde_json::from_value(json!({"status": status})).expect("a claim");
+            assert_eq!(size_for(&claim, &Quantity("9Gi".into())).map(|size| size.0).as_deref(), want);
+        }
+    }
 }

@@ -103,6 +103,20 @@ async fn a_pod_runs_and_is_restarted_and_removed() {
 }
 
 #[tokio::test]
+async fn a_deletion_lets_a_start_finish_and_then_stops_the_container() {
+    let bench = Bench::new();
+    let held = bench.fake.starts.lock().await;
+    bench.run("u", json!({"containers": [container("a")]}));
+    bench.until("starting", |b| b.called("start_container") == 1).await;
+    bench.kubelet.remove("u");
+    // The worker sees the deletion first.
+    tokio::task::yield_now().await;
+    drop(held);
+    bench.until("removed", |b| !b.kubelet.has_worker("u")).await;
+    assert_eq!(bench.called("stop_container"), 1, "{:#?}", bench.fake.calls());
+}
+
+#[tokio::test]
 async fn a_pod_that_never_restarts_ends() {
     let bench = Bench::new();
     bench.run("u2", json!({"restartPolicy": "Never", "containers": [container("a")]}));
