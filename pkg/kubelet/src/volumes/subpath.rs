@@ -60,12 +60,15 @@ fn open(at: impl std::os::fd::AsFd, path: &Path, flags: OFlags, resolve: Resolve
 const INSIDE: ResolveFlags = ResolveFlags::BENEATH.union(ResolveFlags::NO_MAGICLINKS);
 
 fn open_or_make(root: &OwnedFd, path: &str) -> io::Result<OwnedFd> {
+    // New folders get the volume's mode, so that whoever may write to the volume may write to them.
+    open_or_make_with(root, path, Mode::from_raw_mode(rustix::fs::fstat(root)?.st_mode))
+}
+
+fn open_or_make_with(root: &OwnedFd, path: &str, mode: Mode) -> io::Result<OwnedFd> {
     match open(root, Path::new(path), OFlags::PATH, INSIDE) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         outcome => return outcome,
     }
-    // New folders get the volume's mode, so that whoever may write to the volume may write to them.
-    let mode = Mode::from_raw_mode(rustix::fs::fstat(root)?.st_mode);
     // Opens each component relative to its parent, so that nothing is created outside of the volume.
     let mut at = open(root, Path::new("."), OFlags::PATH | OFlags::DIRECTORY, INSIDE)?;
     for part in Path::new(path).components() {
@@ -95,10 +98,11 @@ fn make_folder(parent: &OwnedFd, name: &Path, mode: Mode) -> io::Result<()> {
 /// Creates a folder or an empty file at `path` in a volume, for another volume to be mounted on.
 pub fn make_mount_point(volume: &Path, path: &Path, is_file: bool) -> io::Result<()> {
     let root = open(CWD, volume, OFlags::PATH | OFlags::DIRECTORY, ResolveFlags::empty())?;
+    let mode = Mode::from_raw_mode(rustix::fs::fstat(&root)?.st_mode & 0o2755);
     let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| is_file) else {
-        return open_or_make(&root, &path.to_string_lossy()).map(drop);
+        return open_or_make_with(&root, &path.to_string_lossy(), mode).map(drop);
     };
-    let parent = open_or_make(&root, &parent.to_string_lossy())?;
+    let parent = open_or_make_with(&root, &parent.to_string_lossy(), mode)?;
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     match rustix::fs::openat(parent, name, flags, Mode::from_raw_mode(MOUNT_POINT)) {
         Ok(_) | Err(rustix::io::Errno::EXIST) => Ok(()),
