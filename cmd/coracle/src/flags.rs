@@ -292,13 +292,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// `GROUP/VERSION`, with `=true` or `=false`.
 fn parse_api_version(text: &str) -> Result<(String, bool), String> {
     let (version, wanted) = text.split_once('=').unwrap_or((text, "true"));
-    let known: Vec<String> =
-        apis::optional().iter().map(|row| format!("{}/{}", row.group, row.storage_version)).collect();
+    let mut known: Vec<String> = apis::optional().map(|(version, _)| version).collect();
+    known.dedup();
     match (known.iter().any(|one| one == version), wanted) {
         (true, "true") => Ok((version.to_owned(), true)),
         (true, "false") => Ok((version.to_owned(), false)),
         (true, other) => Err(format!("{other} is neither true nor false")),
-        (false, _) => Err(format!("{version} is not optional; {} is", known[0])),
+        (false, _) => Err(format!("{version} is not optional; {} are", known.join(" and "))),
     }
 }
 
@@ -326,7 +326,10 @@ mod tests {
             ("scheduling.k8s.io/v1beta1", Ok(true)),
             ("scheduling.k8s.io/v1beta1=false", Ok(false)),
             ("scheduling.k8s.io/v1beta1=1", Err("1 is neither true nor false")),
-            ("apps/v2=true", Err("apps/v2 is not optional; scheduling.k8s.io/v1beta1 is")),
+            (
+                "apps/v2=true",
+                Err("apps/v2 is not optional; scheduling.k8s.io/v1beta1 and certificates.k8s.io/v1beta1 are"),
+            ),
         ];
         for (text, expected) in cases {
             let found = parse_api_version(text).map(|(_, wanted)| wanted);

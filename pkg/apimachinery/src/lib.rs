@@ -9,6 +9,7 @@ pub mod duration;
 pub mod field;
 pub mod fields;
 pub mod gvk;
+pub mod image;
 pub mod intstr;
 mod json_syntax;
 pub mod labels;

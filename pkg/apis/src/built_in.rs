@@ -17,9 +17,14 @@ pub fn resources() -> Vec<Arc<Resource>> {
 
 /// The same, with those of optional versions such as `scheduling.k8s.io/v1beta1`.
 pub fn resources_with(versions: &[String]) -> Vec<Arc<Resource>> {
-    let is_wanted = |row: &&Row| versions.iter().any(|one| *one == format!("{}/{}", row.group, row.storage_version));
-    let more = crate::optional().iter().filter(is_wanted).map(|row| Arc::new(resource(row)));
-    resources().into_iter().chain(more).collect()
+    let mut rows: Vec<&Row> = crate::all().iter().collect();
+    for (_, wanted) in crate::optional().filter(|(version, _)| versions.contains(version)) {
+        match rows.iter_mut().find(|row| (row.group, row.plural) == (wanted.group, wanted.plural)) {
+            Some(row) => *row = wanted,
+            None => rows.push(wanted),
+        }
+    }
+    rows.into_iter().map(|row| Arc::new(resource(row))).collect()
 }
 
 fn resource(row: &'static Row) -> Resource {

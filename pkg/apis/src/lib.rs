@@ -43,6 +43,8 @@ mod workload;
 
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod twin_tests;
 
 pub use self::core::service::settle_families;
 pub use built_in::{resources, resources_with};

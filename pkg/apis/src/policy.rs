@@ -38,6 +38,7 @@ pub const ROWS: &[Row] = &[Row {
             apimachinery::meta::object_mut(o).insert("status".to_owned(), status);
         },
         validate,
+        validate_name: crate::strategy::path_segment_name,
         validate_update: |new, _| validate(new),
         validate_status_update: |new, _| {
             let mut errors = ErrorList::new();

@@ -31,9 +31,11 @@ static ALL: LazyLock<Vec<Row>> = LazyLock::new(|| {
     groups.concat()
 });
 
-/// Resources of group versions that are served on request only, as by Kubernetes' own API server.
-pub fn optional() -> &'static [Row] {
-    crate::scheduling::GROUP_ROWS
+/// Resources of group versions that are served on request only, as by Kubernetes' own API server. Each comes with
+/// the group version that asks for it, and replaces a resource of the same name.
+pub fn optional() -> impl Iterator<Item = (String, &'static Row)> {
+    let rows = crate::scheduling::GROUP_ROWS.iter().chain(crate::certificates::BETA_ROWS);
+    rows.filter_map(|row| Some((format!("{}/{}", row.group, row.versions.last()?), row)))
 }
 
 /// Every built-in resource.

@@ -30,7 +30,10 @@ pub const ROWS: &[Row] = &[Row {
         vec![o.name().into(), value.into(), o.flag("globalDefault").into(), age(o, now), policy.into()]
     },
     strategy: Functions {
-        default: |o| object_mut(o).default_text("preemptionPolicy", "PreemptLowerPriority"),
+        default: |o| {
+            object_mut(o).default_value("preemptionPolicy", || "PreemptLowerPriority".into());
+            object_mut(o).default_value("value", || 0.into());
+        },
         validate: validate_priority,
         validate_update: |new, old| {
             let mut errors = ErrorList::new();
@@ -72,13 +75,7 @@ fn validate_priority(class: &Object) -> ErrorList {
         let why = format!("maximum allowed value of a user defined priority is {USER_MAX}");
         errors.push(Error::forbidden(&Path::new("value"), why));
     }
-    check::optional_choice(
-        &mut errors,
-        &Path::default(),
-        class,
-        "preemptionPolicy",
-        &["PreemptLowerPriority", "Never"],
-    );
+    check::choice(&mut errors, &Path::default(), class, "preemptionPolicy", &["PreemptLowerPriority", "Never"]);
     errors
 }
 

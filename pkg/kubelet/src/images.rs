@@ -106,7 +106,7 @@ impl Images {
         done: impl Fn() + Send + 'static,
     ) -> Outcome {
         let name = container.image.as_deref().unwrap_or_default();
-        let Some(image) = normalize(name) else {
+        let Some(image) = apimachinery::image::normalize(name) else {
             let message = format!(
                 "Failed to apply default image tag \"{name}\": couldn't parse image name \"{name}\": invalid reference format"
             );
@@ -126,7 +126,8 @@ impl Images {
         };
         let credentials = credentials(&image, secrets);
         let present = present.filter(|found| self.records.allow(&image, &found.id, &credentials));
-        let policy = container.image_pull_policy.as_deref().unwrap_or_else(|| default_policy(name));
+        let policy =
+            container.image_pull_policy.as_deref().unwrap_or_else(|| apimachinery::image::default_pull_policy(name));
         match (policy, present) {
             ("Never", None) => {
                 let message = format!("Container image \"{name}\" is not present with pull policy of Never");
@@ -259,52 +260,4 @@ fn failed(reason: &str, message: String) -> Outcome {
 
 fn failure_key(pod: &Pod, image: &str) -> String {
     format!("{}/{image}", pod.uid())
-}
-
-/// `IfNotPresent`, but `Always` for `:latest` or no tag. (The API server sets this default; static pods lack it.)
-fn default_policy(image: &str) -> &'static str {
-    let last = image.rsplit('/').next().unwrap_or_default();
-    let digest = last.contains('@');
-    match last.split('@').next().and_then(|l| l.split_once(':')) {
-        Some((_, tag)) if tag != "latest" => "IfNotPresent",
-        _ if digest => "IfNotPresent",
-        _ => "Always",
-    }
-}
-
-/// The image name, with the default tag if it has neither tag nor digest; `None` if it is invalid.
-pub fn normalize(name: &str) -> Option<String> {
-    let ok = |c: char| c.is_ascii_alphanumeric() || "._-/:@+".contains(c);
-    let path = name.split('@').next().unwrap_or_default();
-    let last = path.rsplit('/').next().unwrap_or_default();
-    let repository = path.strip_suffix(last).unwrap_or_default();
-    // The registry's host name may contain capitals (and a port), the path of the repository may not.
-    let lower = repository.split('/').skip(usize::from(repository.contains(['.', ':']))).all(|p| p == p.to_lowercase());
-    let plain = last.split(':').next().unwrap_or_default();
-    if name.is_empty() || !name.chars().all(ok) || plain.is_empty() || plain != plain.to_lowercase() || !lower {
-        return None;
-    }
-    if name.contains('@') || last.contains(':') { Some(name.to_owned()) } else { Some(format!("{name}:latest")) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_and_policies() {
-        let cases = [
-            ("busybox", Some("busybox:latest"), "Always"),
-            ("busybox:1.36", Some("busybox:1.36"), "IfNotPresent"),
-            ("reg:5000/a/b", Some("reg:5000/a/b:latest"), "Always"),
-            ("reg:5000/a/b@sha256:0011", Some("reg:5000/a/b@sha256:0011"), "IfNotPresent"),
-            ("Busybox", None, "Always"),
-            ("a b", None, "Always"),
-            ("", None, "Always"),
-        ];
-        for (name, normalized, policy) in cases {
-            assert_eq!(normalize(name).as_deref(), normalized, "{name}");
-            assert_eq!(default_policy(name), policy, "{name}");
-        }
-    }
 }

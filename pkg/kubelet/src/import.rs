@@ -216,7 +216,7 @@ async fn name_by_id(containerd: &Containerd, images: &dyn ImageService, name: &s
 
 /// The full name as stored by containerd and CRI: with the registry and, for Docker's official images, `library/`.
 pub(crate) fn full_name(name: &str) -> String {
-    let tagged = crate::images::normalize(name).unwrap_or_else(|| name.to_owned());
+    let tagged = apimachinery::image::normalize(name).unwrap_or_else(|| name.to_owned());
     match tagged.split_once('/') {
         None => format!("docker.io/library/{tagged}"),
         Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => tagged,

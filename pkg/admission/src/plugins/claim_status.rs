@@ -60,7 +60,7 @@ impl Plugin for ResourceClaimStatus {
         {
             let verbs = prefixes.iter().map(|prefix| format!("{prefix}update")).collect::<Vec<_>>().join(" ");
             let why = format!(
-                r#"changing status.devices requires resource="resourceclaims/driver", verb="[{verbs}]" permission for the driver {driver:?}"#
+                r#"changing status.devices requires resource="resourceclaims/driver", verb="[{verbs}]" permission: the driver {driver:?} is forbidden for this user"#
             );
             errors.push(Error::forbidden(&status.child("devices"), why));
         }

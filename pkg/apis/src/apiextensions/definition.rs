@@ -59,8 +59,12 @@ fn default(definition: &mut Object) {
         names.default_text("singular", &kind.to_lowercase());
         names.default_text("listKind", &format!("{kind}List"));
     }
+    spec.each("versions", |version| {
+        version.default_value("served", || false.into());
+        version.default_value("storage", || false.into());
+    });
+    spec.default_value("conversion", || serde_json::json!({ "strategy": "None" }));
     let conversion = spec.sub_or_new("conversion");
-    conversion.default_text("strategy", "None");
     let service = conversion.sub("webhook").and_then(|w| w.sub("clientConfig")).and_then(|c| c.sub("service"));
     if let Some(service) = service {
         service.default_value("port", || 443.into());

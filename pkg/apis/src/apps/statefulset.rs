@@ -52,6 +52,7 @@ pub const ROW: Row = Row {
 fn default(set: &mut Object) {
     let Some(spec) = spec_mut(set) else { return };
     spec.default_text("podManagementPolicy", "OrderedReady");
+    spec.default_value("serviceName", || "".into());
     spec.default_value("replicas", || 1.into());
     spec.default_value("revisionHistoryLimit", || 10.into());
     let strategy = spec.sub_or_new("updateStrategy");
@@ -74,8 +75,8 @@ fn default(set: &mut Object) {
 }
 
 fn default_claim(claim: &mut Map<String, Value>) {
-    claim.default_text("apiVersion", "v1");
-    claim.default_text("kind", "PersistentVolumeClaim");
+    claim.insert("apiVersion".to_owned(), "v1".into());
+    claim.insert("kind".to_owned(), "PersistentVolumeClaim".into());
     default_claim_spec(claim.sub_or_new("spec"));
     claim.sub_or_new("status").default_text("phase", "Pending");
 }
@@ -118,7 +119,9 @@ fn with_claims(spec: &Value) -> Value {
     let Some(pod) = spec_mut(&mut template) else { return template };
     pod.remove("hostname");
     pod.remove("subdomain");
-    let names: Vec<Value> = spec.list("volumeClaimTemplates").iter().map(claim_name).collect();
+    let mut seen = std::collections::HashSet::new();
+    let claims = spec.list("volumeClaimTemplates").iter();
+    let names: Vec<Value> = claims.map(claim_name).filter(|name| seen.insert(name.clone())).collect();
     if names.is_empty() {
         return template;
     }
@@ -142,7 +145,9 @@ fn claim_name(claim: &Value) -> Value {
 fn validate_new(set: &Object) -> ErrorList {
     let mut errors = validate(set);
     let (at, spec) = (Path::new("spec"), set.field("spec"));
-    check::optional_text(&mut errors, &at, spec, "serviceName", is_dns1123_label);
+    if !spec.text("serviceName").is_empty() {
+        check::optional_text(&mut errors, &at, spec, "serviceName", is_dns1123_label);
+    }
     for (i, one) in spec.list("volumeClaimTemplates").iter().enumerate() {
         let at = at.child("volumeClaimTemplates").index(i).child("spec");
         claim::validate_spec(&mut errors, &at, one.field("spec"));
@@ -206,6 +211,9 @@ fn validate_update(new: &Object, old: &Object) -> ErrorList {
     let fixed = |o: &Object| {
         let mut spec = o.field("spec").as_object().cloned().unwrap_or_default();
         spec.retain(|field, _| !MUTABLE.contains(&field.as_str()));
+        // Stored sets may lack these defaults.
+        spec.default_value("serviceName", || "".into());
+        spec.each("volumeClaimTemplates", default_claim);
         spec
     };
     if fixed(new) != fixed(old) {

@@ -40,7 +40,10 @@ pub const ROW: Row = Row {
 };
 
 fn default(job: &mut Object) {
-    default_labels(job);
+    // A new job waits for the labels that `prepare_for_create` generates.
+    if job.field("spec").has("selector") {
+        default_labels(job);
+    }
     if let Some(spec) = spec_mut(job) {
         default_spec(spec);
     }
@@ -98,6 +101,7 @@ fn prepare_for_create(job: &mut Object) {
         // A label set by the user stays, and validation reports it if it is different.
         labels.entry(key).or_insert_with(|| value.as_str().into());
     }
+    default_labels(job);
     default_labels(job);
 }
 

@@ -7,11 +7,21 @@ mod request;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::{DNS_LABEL_MAX, DNS_SUBDOMAIN_MAX, is_dns1123_label, is_dns1123_subdomain};
 
-use crate::resource::Row;
+use crate::resource::{Functions, Row};
 
 const GROUP: &str = "certificates.k8s.io";
 
 pub const ROWS: &[Row] = &[request::ROW, bundle::ROW, pod::ROW];
+
+/// The same resources with their earlier version, which signers written for Kubernetes 1.36 use.
+pub const BETA_ROWS: &[Row] = &[
+    Row { versions: &["v1", "v1beta1"], ..bundle::ROW },
+    Row {
+        versions: &["v1", "v1beta1"],
+        strategy: Functions { convert: pod::convert, ..pod::ROW.strategy },
+        ..pod::ROW
+    },
+];
 
 /// Checks `<domain>/<path>`; `at` is the path of the field itself.
 pub(crate) fn signer_name(errors: &mut ErrorList, at: &Path, name: &str) {

@@ -46,6 +46,14 @@ pub const ROW: Row = Row {
     ..Row::namespaced(GROUP, "v1", "podcertificaterequests", "podcertificaterequest", "PodCertificateRequest")
 };
 
+/// v1beta1 has two deprecated fields, which `stubPKCS10Request` replaces.
+pub fn convert(request: &mut Object, api_version: &str) {
+    crate::strategy::set_api_version(request, api_version);
+    if let Some(spec) = crate::tree::spec_mut(request) {
+        spec.retain(|field, _| !matches!(field.as_str(), "pkixPublicKey" | "proofOfPossession"));
+    }
+}
+
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 const UID_MAX: usize = 128;

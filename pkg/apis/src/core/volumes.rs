@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::claim::{self, ACCESS_MODES};
 use super::{claim_update, volume};
 use crate::cells::age;
-use crate::podspec::defaults::{default_claim_spec, default_remote_volume};
+use crate::podspec::defaults::{default_claim_volume, default_remote_volume};
 use crate::quantity::canonical_quantities;
 use crate::resource::{Column, Functions, Row, Subresource};
 use crate::tree::{Fill, Tree, spec_mut};
@@ -74,7 +74,11 @@ pub const CLAIM: Row = Row {
         default: default_claim,
         prepare_for_create: |claim| {
             pending(claim);
-            drop_foreign_source(claim);
+            align_sources(claim, None);
+        },
+        prepare_for_update: |new, old| {
+            crate::strategy::keep_status(new, old);
+            align_sources(new, Some(old.field("spec")));
         },
         validate: claim::validate,
         validate_update: claim_update::validate,
@@ -105,12 +109,28 @@ fn prepare_volume_status(new: &mut Object, old: &Object) {
     }
 }
 
-/// Sources in other namespaces are an alpha feature.
-fn drop_foreign_source(claim: &mut Object) {
-    if let Some(spec) = spec_mut(claim)
-        && !spec.field("dataSourceRef").text("namespace").is_empty()
-    {
+/// Makes `dataSource` and its successor `dataSourceRef` equal. Alone, the old field can only name a claim or a snapshot.
+fn align_sources(claim: &mut Object, old: Option<&Value>) {
+    let Some(spec) = spec_mut(claim) else { return };
+    // Sources in other namespaces are an alpha feature.
+    if !spec.field("dataSourceRef").text("namespace").is_empty() {
         spec.remove("dataSourceRef");
+    }
+    let (source, reference) = (spec.field("dataSource").clone(), spec.field("dataSourceRef").clone());
+    // The spec is immutable, and stored claims may have only one of the fields.
+    let fits = |field: &str| old.is_none_or(|old| old.has(field));
+    if reference.is_null() && !source.is_null() {
+        let kind = (source.text("apiGroup"), source.text("kind"));
+        let is_known = matches!(kind, ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot"));
+        if !is_known && !old.is_some_and(|old| old.has("dataSource") || old.has("dataSourceRef")) {
+            spec.remove("dataSource");
+        } else if fits("dataSourceRef") {
+            spec.insert("dataSourceRef".to_owned(), source);
+        }
+    } else if source.is_null() && !reference.is_null() && fits("dataSource") {
+        let mut source = reference;
+        source.as_object_mut().map(|fields| fields.remove("namespace"));
+        spec.insert("dataSource".to_owned(), source);
     }
 }
 
@@ -128,7 +148,7 @@ fn default_volume(volume: &mut Object) {
 fn default_claim(claim: &mut Object) {
     let root = object_mut(claim);
     if let Some(spec) = root.sub("spec") {
-        default_claim_spec(spec);
+        default_claim_volume(spec);
     }
     if let Some(status) = root.sub("status") {
         canonical_quantities(status, "capacity");

@@ -34,7 +34,7 @@ pub const ROW: Row = Row {
 fn default(policy: &mut Object) {
     let Some(spec) = spec_mut(policy) else { return };
     for list in ["ingress", "egress"] {
-        spec.each(list, |rule| rule.each("ports", |port| port.default_text("protocol", "TCP")));
+        spec.each(list, |rule| rule.each("ports", |port| port.default_value("protocol", || "TCP".into())));
     }
     if spec.list("policyTypes").is_empty() {
         // Egress is restricted only if there are egress rules.

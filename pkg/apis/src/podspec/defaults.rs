@@ -13,8 +13,21 @@ const FILE_MODE: i64 = 0o644;
 
 /// Defaults of a `PodTemplateSpec`.
 pub fn default_pod_template(template: &mut Fields) {
-    template.default_value("metadata", || json!({}));
+    drop_init_annotations(template.sub_or_new("metadata"));
     default_pod_spec(template.sub_or_new("spec"));
+}
+
+/// These annotations held init containers before the spec had a field for them.
+pub(crate) fn drop_init_annotations(metadata: &mut Fields) {
+    let Some(annotations) = metadata.sub("annotations") else { return };
+    let count = annotations.len();
+    annotations.retain(|key, _| {
+        let name = key.strip_prefix("pod.alpha.").or_else(|| key.strip_prefix("pod.beta."));
+        !matches!(name, Some("kubernetes.io/init-containers" | "kubernetes.io/init-container-statuses"))
+    });
+    if annotations.is_empty() && count > 0 {
+        metadata.remove("annotations");
+    }
 }
 
 /// A field and its value if missing.
@@ -86,7 +99,7 @@ fn default_service_account(spec: &mut Fields) {
 
 fn default_container(container: &mut Fields) {
     if container.text("imagePullPolicy").is_empty() {
-        let policy = pull_policy(container.text("image"));
+        let policy = apimachinery::image::default_pull_policy(container.text("image"));
         container.insert("imagePullPolicy".to_owned(), policy.into());
     }
     let mut missing = Missing::of(OF_CONTAINER);
@@ -114,18 +127,6 @@ fn default_variable(variable: &mut Fields) {
 fn default_hook(name: &str, hook: &mut Fields) {
     if matches!(name, "postStart" | "preStop") {
         default_handler(hook);
-    }
-}
-
-/// Images without a digest whose tag is `latest` or missing are always pulled.
-fn pull_policy(image: &str) -> &'static str {
-    let last = image.rsplit('/').next().unwrap_or(image);
-    let (name, digest) = last.split_once('@').map_or((last, false), |(name, _)| (name, true));
-    match name.split_once(':') {
-        Some((_, "latest")) => "Always",
-        Some(_) => "IfNotPresent",
-        None if digest => "IfNotPresent",
-        None => "Always",
     }
 }
 
@@ -187,7 +188,7 @@ fn default_source(source: &str, fields: &mut Fields) {
         "emptyDir" => canonical_quantity(fields, "sizeLimit"),
         "hostPath" => fields.default_value("type", || "".into()),
         "image" if fields.text("pullPolicy").is_empty() => {
-            let policy = pull_policy(fields.text("reference"));
+            let policy = apimachinery::image::default_pull_policy(fields.text("reference"));
             fields.insert("pullPolicy".to_owned(), policy.into());
         }
         "ephemeral" => {
@@ -238,11 +239,16 @@ fn default_remote_source(source: &str, fields: &mut Fields) {
 }
 
 /// Defaults of a `PersistentVolumeClaimSpec`, in claims and in claim templates.
-pub(crate) fn default_claim_spec(spec: &mut Fields) {
+pub(crate) fn default_claim_volume(spec: &mut Fields) {
     spec.default_value("volumeMode", || "Filesystem".into());
     if let Some(resources) = spec.sub("resources") {
         default_resources(resources);
     }
+}
+
+/// Defaults of the spec in a claim template. Stored templates have both fields for a source, and some are immutable.
+pub(crate) fn default_claim_spec(spec: &mut Fields) {
+    default_claim_volume(spec);
     // The old and the new field for a source are kept equal if both can represent it.
     let data_source = spec.get("dataSource").filter(|v| !v.is_null()).cloned();
     match data_source {

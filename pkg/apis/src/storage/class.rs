@@ -89,7 +89,9 @@ fn validate(class: &Object) -> ErrorList {
     let root = Path::default();
     qualified(&mut errors, class, "provisioner");
     parameters(&mut errors, class);
-    check::optional_choice(&mut errors, &root, class, "reclaimPolicy", &["Delete", "Retain"]);
+    if !class.text("reclaimPolicy").is_empty() {
+        check::one_of(&mut errors, &root, class, "reclaimPolicy", &["Delete", "Retain"]);
+    }
     check::choice(&mut errors, &root, class, "volumeBindingMode", &["Immediate", "WaitForFirstConsumer"]);
     topologies(&mut errors, &Path::new("allowedTopologies"), class.list("allowedTopologies"));
     errors

@@ -205,7 +205,7 @@ impl Session<'_> {
             Outcome::Present(image) => Ok(image),
             Outcome::Pulling => Err(NotStarted::Pulling),
             Outcome::Failed(why) => {
-                let name = crate::images::normalize(image);
+                let name = apimachinery::image::normalize(image);
                 let retry = name.and_then(|name| self.kubelet.images.retry_in(self.pod, &name));
                 self.event(container, Warning, "Failed", &format!("Error: {}", why.reason));
                 Err(NotStarted::Waiting { why, retry_in: Some(retry.unwrap_or(Duration::from_secs(10))) })

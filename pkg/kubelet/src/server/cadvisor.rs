@@ -80,7 +80,7 @@ pub fn render<'a>(kubelet: &Arc<Kubelet>, samples: &'a [Sample]) -> String {
         let image = pod.and_then(|p| p.find_container(&sample.container)).and_then(|c| c.image).unwrap_or_default();
         let group = pod.map(|p| group(&kubelet.cgroups.pod_parent(p), &sample.id)).unwrap_or_default();
         let kernel = Counters::read(Path::new(GROUPS), &group);
-        Shown { sample, group, image: crate::images::normalize(&image).unwrap_or(image), kernel }
+        Shown { sample, group, image: apimachinery::image::normalize(&image).unwrap_or(image), kernel }
     };
     let shown: Vec<Shown<'_>> = samples.iter().map(show).collect();
     let mut out = String::new();

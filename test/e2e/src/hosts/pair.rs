@@ -13,13 +13,13 @@ use crate::{conformance_client, host, refusals};
 /// The argument that runs the conformance tests.
 pub const CONFORMANCE: &str = "conformance";
 
-/// Starts both hosts and waits for their nodes.
-fn start() -> anyhow::Result<Vec<Host>> {
+/// Starts both hosts, the server with these flags, and waits for their nodes.
+fn start(flags: &str) -> anyhow::Result<Vec<Host>> {
     super::prepare()?;
     let families = Families::of_run();
     let mut hosts = vec![Host::start_with("server", 1, families)?, Host::start_with("agent", 2, families)?];
     hosts.iter().try_for_each(own_logs)?;
-    hosts[0].launch(format!("server {}", families.flags().join(" ")).trim_end())?;
+    hosts[0].launch(format!("server {flags}{}", families.flags().join(" ")).trim_end())?;
     let join = format!("agent --server=https://{} --token={}", at(&hosts[0].address, 6443), hosts[0].token()?);
     hosts[1].launch(&join)?;
     wait_nodes(&hosts[0].kubectl()?, &mut hosts, 2)?;
@@ -35,7 +35,7 @@ fn own_logs(host: &Host) -> anyhow::Result<()> {
 
 /// Runs the tests of `test/conformance` whose names contain a filter, or all.
 pub fn conformance(filters: &[String]) -> anyhow::Result<()> {
-    explained(start()?, |hosts| {
+    explained(start("")?, |hosts| {
         let (kubectl, kubeconfig) = (hosts[0].kubectl()?, hosts[0].kubeconfig_at(&hosts[0].address)?);
         let failed = tokio::runtime::Runtime::new()?.block_on(async {
             conformance::run::run(&conformance_client(&kubeconfig).await?, &kubectl, filters).await
@@ -54,7 +54,8 @@ pub fn lab(words: &[String]) -> anyhow::Result<()> {
         command => (None, command),
     };
     let (program, arguments) = command.split_first().context("usage: e2e lab [--third PROGRAM] COMMAND…")?;
-    let mut hosts = start()?;
+    // The suite of Kubernetes 1.36 knows trust bundles and pod certificates only in this version.
+    let mut hosts = start("--runtime-config=certificates.k8s.io/v1beta1 ")?;
     let environment = [("KUBECONFIG", hosts[0].kubeconfig_at(&hosts[0].address)?), ("LAB", host::work_dir())];
     if let Some(program) = third {
         let host = Host::start("third", 3)?;

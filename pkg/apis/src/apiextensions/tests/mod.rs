@@ -24,8 +24,8 @@ fn definitions() -> &'static crate::resource::Row {
 fn names_and_versions() {
     let joined = |path: &str, value: &str| format!("{path}: Invalid value: {value:?}: {LABEL}");
     let two = |second: &str| {
-        let versions = json!([definition()["spec"]["versions"][0], { "name": second, "schema": { "openAPIV3Schema": {
-            "type": "object", "x-kubernetes-preserve-unknown-fields": true } } }]);
+        let versions = json!([definition()["spec"]["versions"][0], { "name": second, "served": false, "storage": false,
+            "schema": { "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } } }]);
         (format!("spec.versions = {versions}"), versions)
     };
     let ((second, _), (same, versions)) = (two("v2"), two("v1"));

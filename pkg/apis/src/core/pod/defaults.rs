@@ -1,13 +1,17 @@
 //! Defaults for Pods that do not apply to pod templates.
 
-use apimachinery::Object;
+use apimachinery::{Object, meta::object_mut};
 use serde_json::{Map, Value};
 
 use crate::podspec::default_pod_spec;
+use crate::podspec::defaults::drop_init_annotations;
 use crate::podspec::resources::{HUGE_PAGES, aggregate, is_overcommit_allowed, is_pod_level};
 use crate::tree::{Fill, Tree, spec_mut};
 
 pub fn default(pod: &mut Object) {
+    if let Some(metadata) = object_mut(pod).sub("metadata") {
+        drop_init_annotations(metadata);
+    }
     let Some(spec) = spec_mut(pod) else { return };
     default_pod_spec(spec);
     spec.default_value("enableServiceLinks", || true.into());

@@ -107,6 +107,7 @@ fn prepare_for_create(pod: &mut Object) {
         status["conditions"] = json!([{
             "type": "PodScheduled",
             "status": "False",
+            "lastTransitionTime": apimachinery::time::now_rfc3339(),
             "reason": "SchedulingGated",
             "message": "Scheduling is blocked due to non-empty scheduling gates",
         }]);

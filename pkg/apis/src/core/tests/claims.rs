@@ -44,7 +44,7 @@ fn new_claims() {
                 &["spec.selector.matchLabels: Invalid value: \"a b\": {name part}"],
             ),
             (
-                "spec.dataSource = {\"kind\":\"Secret\"}",
+                "spec.dataSourceRef = {\"kind\":\"Secret\"}",
                 &[
                     "spec.dataSource.name: Required value",
                     "spec.dataSource: Invalid value: \"Secret\": must be 'PersistentVolumeClaim' when referencing the \
@@ -55,7 +55,7 @@ fn new_claims() {
                 ],
             ),
             (
-                "spec.dataSource = {\"apiGroup\":\"A\",\"kind\":\"VolumeSnapshot\",\"name\":\"s\"}",
+                "spec.dataSourceRef = {\"apiGroup\":\"A\",\"kind\":\"VolumeSnapshot\",\"name\":\"s\"}",
                 &[
                     "spec.dataSource.apiGroup: Invalid value: \"A\": {subdomain}",
                     "spec.dataSourceRef.apiGroup: Invalid value: \"A\": {subdomain}",

@@ -107,7 +107,9 @@ fn status_at_birth() {
         "type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
         "message": "Scheduling is blocked due to non-empty scheduling gates",
     }]);
-    assert_eq!(created(row("", "pods"), pod(gated))["status"]["conditions"], want);
+    let mut conditions = created(row("", "pods"), pod(gated))["status"]["conditions"].take();
+    assert!(conditions[0].as_object_mut().unwrap().remove("lastTransitionTime").is_some());
+    assert_eq!(conditions, want);
 }
 
 #[test]
