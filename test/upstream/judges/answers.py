@@ -9,6 +9,7 @@ from server import Answer, Json
 
 SAME = "same"
 VERSION = "explained by a change since 1.34"
+INTENDED = "different on purpose"
 LAX = "accepted here, refused upstream"
 STRICT = "refused here, accepted upstream"
 OBJECT = "different stored object"
@@ -17,13 +18,24 @@ CODE = "both refuse, different status code"
 FIELDS = "both refuse, different fields or reasons"
 MESSAGE = "both refuse, different message"
 WARNINGS = "different warnings"
-OUTCOMES = [SAME, VERSION, LAX, STRICT, OBJECT, OWNERS, CODE, FIELDS, MESSAGE, WARNINGS]
+OUTCOMES = [SAME, VERSION, INTENDED, LAX, STRICT, OBJECT, OWNERS, CODE, FIELDS, MESSAGE, WARNINGS]
 
 # What Kubernetes changed between 1.34 and 1.37, as patterns for the description of a difference.
 VERSION_CHANGES = {
-    "autoscalers have a generation": r'^HorizontalPodAutoscaler metadata.generation: .*"\(absent\)"',
+    "autoscalers have a generation": r'^HorizontalPodAutoscaler metadata.generation: .*null',
     "the action RestartAllContainers": r'supported values: "Restart"',
     "lengths are counted in bytes": r"must be no more than \d+ (bytes|characters)",
+    "sidecars may have restart rules": r"restartPolicyRules are not allowed for init containers",
+    "init containers' restart rules are checked without a policy": r"here 422: \S*initContainers\[\d+\]\.restartPolicy(: Required|Rules)",
+}
+# Where Coracle does not follow upstream. docs/conformance.md gives the reasons.
+INTENDED_DIFFERENCES = {
+    "apply prunes nulls from custom resources": r'upstream 422: .*(in body must be of type \w+: "null"|some validation rules were not checked)',
+    "empty lists of EndpointSlices stay lists": r"^EndpointSlice (endpoints|ports): here \[\], upstream null",
+    "a dropped deprecatedTopology is no change": r"^EndpointSlice metadata.generation: here 1, upstream 2",
+    "a dry run checks the range of node ports": r"here 422: \S+nodePort: .* not in the valid range",
+    "a number is no schema": r"here 400: .*cannot unmarshal \w+ into Go value of type \S*JSONSchemaPropsOr",
+    "large limits in schemas stay exact": r"^CustomResourceDefinition \S+(max|min)imum: here -?\d{17,},",
 }
 
 
@@ -46,8 +58,9 @@ def comparable(document: Json) -> Json:
 
 def differences(here: Json, there: Json, path: Place = ()) -> Iterator[str]:
     if isinstance(here, dict) and isinstance(there, dict):
+        # Clients cannot tell a null from a missing field.
         for key in sorted({*here, *there}, key=lambda key: (key == "metadata", key)):
-            yield from differences(here.get(key, "(absent)"), there.get(key, "(absent)"), (*path, key))
+            yield from differences(here.get(key), there.get(key), (*path, key))
     elif isinstance(here, list) and isinstance(there, list) and len(here) == len(there):
         for index, pair in enumerate(zip(here, there)):
             yield from differences(*pair, (*path, index))
@@ -81,7 +94,8 @@ def judge(here: Answer, there: Answer, known: set[str]) -> tuple[str, list[str]]
     return (MESSAGE if found else SAME), found
 
 
-def version_change(kind: str, found: list[str]) -> str | None:
-    """The name of a change of Kubernetes, if such changes explain every difference."""
-    names = [next((name for name, pattern in VERSION_CHANGES.items() if re.search(pattern, f"{kind} {line}")), None) for line in found]
+def explanation(patterns: dict[str, str], kind: str, found: list[str]) -> str | None:
+    """The name of a pattern, if the patterns explain every difference. Owners of fields follow the fields."""
+    lines = [line for line in found if not line.startswith("metadata.managedFields")]
+    names = [next((name for name, pattern in patterns.items() if re.search(pattern, f"{kind} {line}")), None) for line in lines]
     return names[0] if names and all(names) else None

@@ -17,7 +17,8 @@ import time
 import urllib.parse
 from typing import TextIO
 
-from answers import LAX, OBJECT, OUTCOMES, OWNERS, SAME, STRICT, VERSION, WARNINGS, judge, place_of, version_change
+from answers import INTENDED, INTENDED_DIFFERENCES, LAX, OBJECT, OUTCOMES, OWNERS, SAME, STRICT, VERSION, VERSION_CHANGES, WARNINGS
+from answers import explanation, judge, place_of
 from changes import REMOVE, Change, Schemas, changed, changes_of, field_of
 from corpus import DEFINITION_BYTES_MAX, Corpus, read_corpus
 from server import Answer, Json, Server
@@ -47,11 +48,13 @@ class Run:
         outcome, found = judge(*answers, self.known)
         if phase == "unchanged":
             self.known = set(map(place_of, found))
-        if name := version_change(sent["kind"], found):
+        if name := explanation(VERSION_CHANGES, sent["kind"], found):
             outcome, found = VERSION, [name, *found]
+        elif outcome in (LAX, STRICT, OBJECT) and (name := explanation(INTENDED_DIFFERENCES, sent["kind"], found)):
+            outcome, found = INTENDED, [name, *found]
         self.tally[outcome][phase] += 1
         if outcome != SAME:
-            summary = re.sub(r"a{20,}", "a…", " | ".join(found[:1] if outcome == VERSION else found))
+            summary = re.sub(r"a{20,}", "a…", " | ".join(found[:1] if outcome in (VERSION, INTENDED) else found))
             shape = re.sub(r'"[^"]*"|\d+|\S+\.(?=\w)', "", summary)[:120]
             self.examples[outcome, shape].append(f"{phase} {sent['kind']}, {step}: {summary[:400]}")
             if self.details:
@@ -132,7 +135,7 @@ class Run:
                 other = changed(document, change)
                 bare = {"apiVersion": document["apiVersion"], "kind": document["kind"], "metadata": {"name": document["metadata"]["name"]}}
                 for manager, sent in [("second", other), ("second&force=true", other), ("first", bare), ("first", document), ("second", bare)]:
-                    if self.compare("apply", sent, f"{manager} applies after {step}", apply(manager, sent)) in (LAX, STRICT, OBJECT, OWNERS):
+                    if self.compare("apply", sent, f"{manager} applies after {step}", apply(manager, sent)) in (LAX, STRICT, OBJECT, OWNERS, INTENDED):
                         return  # The servers may hold different objects now.
         finally:
             self.both("DELETE", path + "?gracePeriodSeconds=0&propagationPolicy=Background")

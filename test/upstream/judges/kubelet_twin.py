@@ -40,8 +40,16 @@ def prepare(server: Server) -> None:
 
 
 def looking(spec: Json, node: str) -> Json:
-    """The spec with containers that print what they see, and end. Sidecars become plain init containers for that."""
+    """The spec with containers that print what they see, and end.
+
+    All but the last become plain init containers. Otherwise a container's view would depend on how far the others are.
+    """
     spec = copy.deepcopy(spec)
+    *spec["initContainers"], last = containers_of(spec)
+    spec["containers"] = [last]
+    # containerd cannot start upstream's sandbox with a group alone, unless the pause image names a user.
+    if "runAsGroup" in (security := spec.get("securityContext") or {}):
+        security.setdefault("runAsUser", 0)
     for container in containers_of(spec):
         places = [mount["mountPath"] for mount in container.get("volumeMounts") or []]
         container.pop("restartPolicy", None)
@@ -60,16 +68,32 @@ def is_settled(pod: Json) -> bool:
     return pod["status"]["phase"] in ("Succeeded", "Failed") or (is_stuck and not is_busy)
 
 
-def without_medium(lines: list[str], pod: Json, name: str) -> list[str]:
-    """Hides the one intended difference: we keep these volumes on disk, upstream in a tmpfs with its sticky bit."""
-    spec = pod["spec"]
+def mounts_of(container: Json) -> dict[str, str]:
+    """The names of the container's volumes by their places."""
+    return {mount["mountPath"].rstrip("/"): mount["name"] for mount in container.get("volumeMounts") or []}
+
+
+def without_medium(text: str, spec: Json, container: Json) -> str:
+    """Hides an intended difference: we keep these volumes on disk, upstream in a tmpfs with its sticky bit."""
     volumes = {volume["name"] for volume in spec.get("volumes", []) if volume.keys() & {"secret", "projected", "downwardAPI"}}
-    mounts = next(container for container in containers_of(spec) if container["name"] == name).get("volumeMounts", [])
-    text = "\n".join(lines)
-    for place in (re.escape(mount["mountPath"].rstrip("/")) for mount in mounts if mount["name"] in volumes):
-        text = re.sub(rf"(?m)^(mount {place} r[ow])\S* (\S+) \w+$", r"\1 \2 MEDIUM", text)
-        text = re.sub(rf"(?m)^({place}/? directory )([123]?)(7\d\d )", lambda m: m[1] + ("2" if m[2] in ("2", "3") else "") + m[3], text)
-    return text.splitlines()
+    for place in (place for place, volume in mounts_of(container).items() if volume in volumes):
+        in_table = re.escape(place.replace(" ", r"\040"))
+        text = re.sub(rf"(?m)^(mount {in_table} r[ow])\S* (\S+) \w+$", r"\1 \2 MEDIUM", text)
+        folder = rf"(?m)^({re.escape(place)}(?:/.*)? directory )([123])(7\d\d )"
+        text = re.sub(folder, lambda found: found[1] + ("" if found[2] == "1" else "2") + found[3], text)
+    return text
+
+
+def without_later_mount_points(text: str, spec: Json, container: Json) -> str:
+    """Hides the empty folders on which later containers mount volumes. Upstream makes them with the volume, we when needed."""
+    everyone = containers_of(spec)
+    for mounts in map(mounts_of, everyone[everyone.index(container) + 1 :]):
+        nested = [(mounts[outer], inner[len(outer) :]) for outer in mounts for inner in mounts if inner.startswith(outer + "/")]
+        for place, volume in mounts_of(container).items():
+            for path in (path for of, path in nested if of == volume):
+                for folder in [Path(path), *Path(path).parents[:-1]]:
+                    text = re.sub(rf"(?m)^{re.escape(place + str(folder))} directory 2?755 .*\n", "", text)
+    return text
 
 
 def observations(pod: Json, node: str) -> list[str]:
@@ -83,9 +107,13 @@ def observations(pod: Json, node: str) -> list[str]:
         lines += [f"{name} {key}: {container.get(key)}" for key in ("ready", "started", "restartCount", "volumeMounts")]
         log = LAB / node / f"log/pods/{node}_{metadata['name']}_{metadata['uid']}/{name}/0.log"
         output = log.read_text(errors="replace").splitlines() if log.exists() else []
-        seen = [line.split(" ", 3)[-1] for line in output if " stdout " in line[:50]]
-        lines += [f"{name} sees: {line}" for line in without_medium(seen, pod, name)]
+        seen = "\n".join(line.split(" ", 3)[-1] for line in output if " stdout " in line[:50])
+        wanted = next(container for container in containers_of(pod["spec"]) if container["name"] == name)
+        seen = without_later_mount_points(without_medium(seen, pod["spec"], wanted), pod["spec"], wanted)
+        lines += [f"{name} sees: {line}" for line in seen.splitlines()]
     text = "\n".join(lines).replace(metadata["uid"], "UID")
+    # Upstream writes the options of resolv.conf in a random order.
+    text = re.sub(r"(?<= sees: options ).*", lambda found: " ".join(sorted(found[0].split())), text)
     for pattern, stand_in in [
         (r"\b(10\.42|10\.99|172\.30)\.\d+\.\d+", "IP"),
         (r"\b(agent|third)\b", "NODE"),
@@ -113,6 +141,15 @@ def compare(number: int, spec: Json) -> list[str] | None:
     return [("here: " if line[0] == "-" else "upstream: ") + line[1:] for line in lines if line[0] in "+-"]
 
 
+def verdict_of(found: list[str] | None) -> str:
+    if not found:
+        return "refused by the API" if found is None else "same"
+    # runc cannot make a mount point inside a read-only subPath, and upstream does not make it beforehand.
+    if "here: status phase: Succeeded" in found and any(re.fullmatch(r"upstream: \S+ status: terminated StartError 128", line) for line in found):
+        return "only Coracle can start it"
+    return "different"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="test/upstream/kubelet-twin")
     parser.add_argument("--corpus")
@@ -125,9 +162,9 @@ def main() -> int:
     tally: collections.Counter[str] = collections.Counter()
     with concurrent.futures.ThreadPoolExecutor(LANES) as lanes, (LAB / "differences.jsonl").open("w") as details:
         for (origin, spec), found in zip(pods, lanes.map(compare, range(len(pods)), [spec for _, spec in pods])):
-            tally["refused by the API" if found is None else "different" if found else "same"] += 1
+            tally[verdict := verdict_of(found)] += 1
             if found:
-                print(origin, *found[:8], sep="\n    ", flush=True)
+                print(f"{origin}: {verdict}", *found[: 8 * (verdict == "different")], sep="\n    ", flush=True)
                 print(json.dumps({"origin": origin, "found": found, "spec": spec}), file=details, flush=True)
     print(*(f"{count:5}  {verdict}" for verdict, count in sorted(tally.items())), sep="\n")
     return int(tally["different"] > 0)

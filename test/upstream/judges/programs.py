@@ -48,7 +48,8 @@ def postgresql() -> None:
 def traefik() -> None:
     """It watches the API with client-go, from a pod with a ServiceAccount."""
     program = BUILD / "upstream/bin/traefik"
-    publish(build("programs.test/traefik:1", with_libraries(program), {}, {"Entrypoint": [str(program)]}))
+    # It needs the dynamic loader but no library, so ldd names the loader only for another program.
+    publish(build("programs.test/traefik:1", with_libraries(program, Path("/usr/bin/true")), {}, {"Entrypoint": [str(program)]}))
     kubectl("apply", "-f", str(HERE / "traefik.yaml"))
     curl = ["curl", "--silent", "--noproxy", "*", "--max-time", "2", "--header", "Host: shop.test", f"http://{AGENT}:30080/hostname"]
 

@@ -88,7 +88,7 @@ def main() -> int:
     skipped = [*options.skip, *(row.pattern for row in known if row.action == "skip")]
     chosen = [f"--focus={options.focus}", *(f"--skip={pattern}" for pattern in skipped)]
     states = run_tests(options, "parallel", [*chosen, f"--skip={ALONE}", f"--procs={options.lanes}"])
-    states |= run_tests(options, "serial", [*chosen, "--label-filter=Serial && !Disruptive"])
+    states |= run_tests(options, "serial", [*chosen, "--label-filter=Serial && (Conformance || !Disruptive)"])
     if not states:
         sys.exit(f"error: no test matches {options.focus}")
     return int(judge(states, known) > 0)
