@@ -59,9 +59,11 @@ impl Plugin for ResourceClaimStatus {
             .filter(|driver| !prefixes.iter().any(|prefix| self.allows(a, prefix, "driver", a.namespace, driver)))
         {
             let verbs = prefixes.iter().map(|prefix| format!("{prefix}update")).collect::<Vec<_>>().join(" ");
-            let why = format!(
-                r#"changing status.devices requires resource="resourceclaims/driver", verb="[{verbs}]" permission: the driver {driver:?} is forbidden for this user"#
+            let needed = format!(
+                r#"changing status.devices requires resource="resourceclaims/driver", verb="[{verbs}]" permission"#
             );
+            let refusal = format!("User {:?} cannot arbitrary-node:update it", a.user.name);
+            let why = format!("{needed}: the driver {driver:?} is forbidden: {refusal}");
             errors.push(Error::forbidden(&status.child("devices"), why));
         }
         if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(&a.served().kind, claim.name(), &errors)) }
