@@ -33,7 +33,6 @@ const PARALLEL: usize = 8;
 struct Controller {
     client: Client,
     namespaces: Store<Namespace>,
-    pods: Store<SlimPod>,
 }
 
 pub async fn run(context: Context) -> Result<(), Error> {
@@ -56,8 +55,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
             }
         }
     });
-    let controller =
-        Arc::new(Controller { client: context.client.clone(), namespaces: namespaces.store(), pods: pods.store() });
+    let controller = Arc::new(Controller { client: context.client.clone(), namespaces: namespaces.store() });
     tasks.work(NAME, &queue, WORKERS, move |key: ObjectKey| {
         let controller = controller.clone();
         async move { controller.sync(&key.name).await }
@@ -102,20 +100,10 @@ impl Controller {
             .filter(deletable)
             .partition(|resource| resource.group.is_empty() && resource.plural == "pods");
         self.delete_all(namespace, &pods, &mut remains).await;
-        let pods_gone = remains.instances.is_empty() && remains.errors.is_empty();
-        if pods_gone || self.pods_only_wait_for_others(namespace, &remains) {
+        if remains.instances.is_empty() && remains.errors.is_empty() {
             self.delete_all(namespace, &others, &mut remains).await;
         }
         Ok(remains)
-    }
-
-    /// Whether pods are held by finalizers only. Those may wait for the deletion of other objects, which then must not
-    /// wait for the pods.
-    fn pods_only_wait_for_others(&self, namespace: &str, remains: &Remains) -> bool {
-        let pods = self.pods.list_namespace(namespace);
-        remains.errors.is_empty()
-            && !pods.is_empty()
-            && pods.iter().all(|pod| pod.is_deleting() && pod.is_finished() && !pod.finalizers.is_empty())
     }
 
     /// Several concurrently, so that one hanging server does not delay the others.

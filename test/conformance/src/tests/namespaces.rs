@@ -103,11 +103,11 @@ async fn delete_pods_first(cluster: &Cluster) -> anyhow::Result<()> {
     let (pods, maps) = (cluster.within(POD, &name), cluster.within(CONFIG_MAP, &name));
     let mut held = pod("held", &json!({}));
     held["metadata"]["finalizers"] = json!([FINALIZER]);
-    // Ended pods that wait only for a finalizer do not delay the deletion, so this pod takes its time to end.
-    held["spec"]["containers"][0]["command"] = json!(["sh", "-c", "trap '' TERM; while :; do sleep 1; done"]);
-    held["spec"]["terminationGracePeriodSeconds"] = json!(5);
+    // Even a pod that has ended comes first, because its finalizer may need the other objects.
+    held["spec"]["containers"][0]["command"] = json!(["sh", "-c", "true"]);
+    held["spec"]["restartPolicy"] = json!("Never");
     pods.create(&held).await?;
-    pods.until("held", "the pod runs", |p| p["status"]["phase"] == "Running").await?;
+    pods.until("held", "the pod ends", |p| p["status"]["phase"] == "Succeeded").await?;
     maps.create(&json!({"metadata": {"name": "kept"}})).await?;
 
     cluster.of(NAMESPACE).delete_by(&name, &DeleteParams::background()).await?;

@@ -122,6 +122,9 @@ pub fn namespace_deletion(cluster: &mut Cluster) -> anyhow::Result<()> {
     k.run("-n doomed create deployment idle --image=docker.io/coracle/web:v1 --replicas=2")?;
     k.run("-n doomed create configmap settings --from-literal=a=b")?;
     k.run("-n doomed wait --for=condition=Available deployment/idle --timeout=60s")?;
+    // Its pod has a finalizer, which the Job controller must remove while the Job still exists.
+    k.run("-n doomed create job busy --image=docker.io/coracle/web:v1")?;
+    k.run("-n doomed wait --for=jsonpath={.status.ready}=1 job/busy --timeout=60s")?;
     k.run("delete namespace doomed --timeout=90s")?;
     let gone = k.refused("get namespace doomed")?;
     ensure!(gone.contains("namespaces \"doomed\" not found"), "{gone}");
