@@ -96,6 +96,13 @@ fn is_our_turn(claim: &PersistentVolumeClaim) -> bool {
     matches!(progress(claim), None | Some("NodeResizePending" | "NodeResizeInProgress"))
 }
 
+/// Whether the user now asks for less than the size of the running expansion.
+fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
+    let wanted = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    let allocated = claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()?.get("storage"));
+    wanted.zip(allocated).is_some_and(|(wanted, allocated)| resources::whole(wanted) < resources::whole(allocated))
+}
+
 /// The claim's status after a failed expansion.
 fn failure(claim: &PersistentVolumeClaim, verdict: Verdict, error: &csi::Error) -> Value {
     let known = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -108,7 +115,8 @@ fn failure(claim: &PersistentVolumeClaim, verdict: Verdict, error: &csi::Error) 
         ..PersistentVolumeClaimCondition::default()
     });
     let mut status = json!({"conditions": conditions});
-    if verdict == Verdict::Infeasible {
+    // The resizer turns to a changed request only after the node has given up the old one.
+    if verdict == Verdict::Infeasible || (verdict == Verdict::Failed && is_lowered(claim)) {
         status["allocatedResourceStatuses"] = json!({"storage": "NodeResizeInfeasible"});
     }
     status
@@ -156,5 +164,16 @@ mod tests {
             Verdict::of(&csi::Error { code: Code::FailedPrecondition, message: String::new() }),
             Verdict::NotNow
         );
+    }
+
+    #[test]
+    fn a_failing_expansion_is_given_up_when_the_user_asks_for_less() {
+        for (wanted, is_given_up) in [("9Gi", false), ("5Gi", true)] {
+            let claim = json!({"spec": {"resources": {"requests": {"storage": wanted}}},
+                "status": {"allocatedResources": {"storage": "9Gi"}}});
+            let error = csi::Error { code: Code::PermissionDenied, message: String::new() };
+            let status = failure(&serde_json::from_value(claim).expect("a claim"), Verdict::of(&error), &error);
+            assert_eq!(status["allocatedResourceStatuses"]["storage"] == "NodeResizeInfeasible", is_given_up);
+        }
     }
 }
