@@ -199,7 +199,7 @@ impl Kubelet {
     /// The pods that use the node's resources, except the one with the uid `except`, with the amounts that they may use.
     pub fn active_pods(&self, except: &str) -> Vec<Arc<Pod>> {
         let workers = self.workers.lock();
-        let others = workers.iter().filter(|(uid, handle)| uid.as_str() != except && !handle.ended().is_cancelled());
+        let others = workers.iter().filter(|(uid, handle)| uid.as_str() != except && handle.is_active());
         // A pod that is not accepted yet uses nothing.
         let active =
             others.map(|(_, handle)| handle.pod()).filter(|pod| !pod.is_terminal() && self.statuses.is_accepted(pod));

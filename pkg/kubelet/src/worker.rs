@@ -110,6 +110,12 @@ impl Handle {
         self.desired.lock().pod.clone()
     }
 
+    /// Whether the pod still holds its resources. The scheduler gives away those of a pod that has left the API, even
+    /// if its containers are still stopping.
+    pub fn is_active(&self) -> bool {
+        !self.ended.is_cancelled() && !self.desired.lock().gone
+    }
+
     pub fn ended(&self) -> CancellationToken {
         self.ended.clone()
     }

@@ -117,6 +117,18 @@ async fn a_deletion_lets_a_start_finish_and_then_stops_the_container() {
 }
 
 #[tokio::test]
+async fn a_pod_that_has_left_the_api_frees_its_resources_at_once() {
+    let bench = Bench::new();
+    let pod = json!({"metadata": {"name": "u", "namespace": "n", "uid": "u", "annotations": {crate::names::CONFIG_SOURCE: "file"}},
+        "spec": {"containers": [container("a")]}, "status": {"startTime": "2026-01-01T00:00:00Z"}});
+    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod).expect("a pod")), Source::Static);
+    bench.until("running", |b| b.phase("u") == "Running").await;
+    assert_eq!(bench.kubelet.active_pods("").len(), 1);
+    bench.kubelet.remove("u");
+    assert!(bench.kubelet.has_worker("u") && bench.kubelet.active_pods("").is_empty());
+}
+
+#[tokio::test]
 async fn a_pod_that_never_restarts_ends() {
     let bench = Bench::new();
     bench.run("u2", json!({"restartPolicy": "Never", "containers": [container("a")]}));
