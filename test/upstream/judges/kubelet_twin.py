@@ -25,8 +25,6 @@ STUCK = ("CreateContainerConfigError", "CreateContainerError", "RunContainerErro
 
 
 def prepare(server: Server) -> None:
-    HOST_FOLDER.mkdir()
-    (HOST_FOLDER / "file").write_text("of the node\n")
     deadline = time.monotonic() + PATIENCE
     while "KubeletReady" not in json.dumps(server.send("GET", f"/api/v1/nodes/{NODES[1]}").body):
         if time.monotonic() > deadline:
@@ -55,6 +53,14 @@ def looking(spec: Json, node: str) -> Json:
         container.pop("restartPolicy", None)
         container.update(image="docker.io/coracle/busybox:test", imagePullPolicy="Never", command=["/bin/sh", "-c", LOOK, "look", *places])
     return {**spec, "nodeName": node, "restartPolicy": "Never", "terminationGracePeriodSeconds": 0}
+
+
+def with_own_host_folder(spec: Json, name: str) -> Json:
+    """Pods make folders in their hostPath volumes, which other pods must not see."""
+    folder = HOST_FOLDER / name
+    folder.mkdir(parents=True)
+    (folder / "file").write_text("of the node\n")
+    return json.loads(json.dumps(spec).replace(str(HOST_FOLDER), str(folder)))
 
 
 def statuses_of(pod: Json) -> list[Json]:
@@ -100,7 +106,9 @@ def observations(pod: Json, node: str) -> list[str]:
     """The pod's status and the output of its containers, without what differs from node to node."""
     status, metadata = pod["status"], pod["metadata"]
     lines = [f"status {key}: {status.get(key)}" for key in ("phase", "reason", "qosClass")]
-    lines += sorted(f"condition {c['type']}: {c['status']} {c.get('reason')}" for c in status.get("conditions", []))
+    # The sandbox stops some time after the pod has ended.
+    conditions = [c for c in status.get("conditions", []) if c["type"] != "PodReadyToStartContainers"]
+    lines += sorted(f"condition {c['type']}: {c['status']} {c.get('reason')}" for c in conditions)
     for container in statuses_of(pod):
         name, ((state, details),) = container["name"], container["state"].items()
         lines.append(f"{name} status: {state} {details.get('reason')} {details.get('exitCode')}")
@@ -128,7 +136,8 @@ def compare(number: int, spec: Json) -> list[str] | None:
     """The lines that only one side has; `None` if the API refuses the pod."""
     server, name = Server(os.environ["KUBECONFIG"]), f"pod-{number}"
     for node in NODES:
-        if server.send("POST", f"/api/v1/namespaces/{node}/pods", {"metadata": {"name": name}, "spec": looking(spec, node)}).code >= 300:
+        pod = {"metadata": {"name": name}, "spec": with_own_host_folder(looking(spec, node), f"{node}-{name}")}
+        if server.send("POST", f"/api/v1/namespaces/{node}/pods", pod).code >= 300:
             return None
     sides, deadline = [], time.monotonic() + PATIENCE
     for node in NODES:
@@ -144,9 +153,13 @@ def compare(number: int, spec: Json) -> list[str] | None:
 def verdict_of(found: list[str] | None) -> str:
     if not found:
         return "refused by the API" if found is None else "same"
-    # runc cannot make a mount point inside a read-only subPath, and upstream does not make it beforehand.
-    if "here: status phase: Succeeded" in found and any(re.fullmatch(r"upstream: \S+ status: terminated StartError 128", line) for line in found):
-        return "only Coracle can start it"
+    if any(re.fullmatch(r"upstream: \S+ status: terminated StartError 128", line) for line in found):
+        # runc cannot make a mount point inside a read-only subPath, and upstream does not make it beforehand.
+        if "here: status phase: Succeeded" in found:
+            return "only Coracle can start it"
+        # We notice a mount point below a file before runc does.
+        if any(line.endswith("status: waiting CreateContainerConfigError None") for line in found):
+            return "neither can start it"
     return "different"
 
 

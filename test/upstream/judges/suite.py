@@ -36,7 +36,7 @@ def run_tests(options: argparse.Namespace, name: str, arguments: list[str]) -> d
     """Runs ginkgo, and returns the state of each test that it started."""
     report = LAB / f"{name}.json"
     ginkgo = [options.ginkgo, "--no-color", "--timeout=24h", f"--json-report={report.name}", f"--output-dir={LAB}"]
-    own = ["--provider=skeleton", f"--kubeconfig={os.environ['KUBECONFIG']}", "--disable-log-dump"]
+    own = ["--provider=skeleton", f"--kubeconfig={os.environ['KUBECONFIG']}", "--num-nodes=2", "--disable-log-dump"]
     with (LAB / f"{name}.log").open("w") as log:
         subprocess.run([*ginkgo, *arguments, options.e2e, "--", *own], stdout=log, stderr=subprocess.STDOUT, check=False)
     if not report.exists():
