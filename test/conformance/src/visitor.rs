@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 
 use crate::Cluster;
-use crate::kinds::{DEPLOYMENT, POD, SERVICE};
+use crate::kinds::{DEPLOYMENT, NODE, POD, SERVICE};
 use crate::samples::{WEB, pod_spec, push};
 use crate::wait::eventually;
 
@@ -58,10 +58,11 @@ impl<'a> Visitor<'a> {
         Self::start_as(cluster, 8080, pod_spec(web_container("visitor", 8080))).await
     }
 
-    /// Starts a visitor on the node's own network, where `port` must be free.
+    /// Starts a visitor on the first node's own network, where `port` must be free.
     pub async fn start_on_node(cluster: &'a Cluster, port: u16) -> anyhow::Result<Self> {
         let mut spec = pod_spec(web_container("visitor", port));
         spec["hostNetwork"] = json!(true);
+        spec["nodeName"] = cluster.of(NODE).items("").await?[0]["metadata"]["name"].take();
         Self::start_as(cluster, port, spec).await
     }
 

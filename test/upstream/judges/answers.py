@@ -32,7 +32,8 @@ VERSION_CHANGES = {
 INTENDED_DIFFERENCES = {
     "apply prunes nulls from custom resources": r'upstream 422: .*(in body must be of type \w+: "null"|some validation rules were not checked)',
     "empty lists of EndpointSlices stay lists": r"^EndpointSlice (endpoints|ports): here \[\], upstream null",
-    "a dropped deprecatedTopology is no change": r"^EndpointSlice metadata.generation: here 1, upstream 2",
+    "an update that stores the same spec keeps the generation": r"^(EndpointSlice|NetworkPolicy) metadata.generation: here 1, upstream 2",
+    "CSIDrivers start at generation 1": r"^CSIDriver metadata.generation: here \d+, upstream (null|\d+)",
     "a dry run checks the range of node ports": r"here 422: \S+nodePort: .* not in the valid range",
     "a number is no schema": r"here 400: .*cannot unmarshal \w+ into Go value of type \S*JSONSchemaPropsOr",
     "large limits in schemas stay exact": r"^CustomResourceDefinition \S+(max|min)imum: here -?\d{17,},",
