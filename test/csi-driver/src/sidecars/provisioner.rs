@@ -89,6 +89,11 @@ pub fn bytes(quantity: &str) -> anyhow::Result<i64> {
 }
 
 async fn delete(sidecar: &Sidecar, volume: &PersistentVolume) -> anyhow::Result<()> {
+    // As the real provisioner does: the attacher needs the volume's object until it has detached the volume.
+    let attachments: Api<k8s_openapi::api::storage::v1::VolumeAttachment> = Api::all(sidecar.client.clone());
+    let attachments = attachments.list(&kube::api::ListParams::default()).await?;
+    let is_attached = attachments.iter().any(|one| one.spec.source.persistent_volume_name == volume.metadata.name);
+    anyhow::ensure!(!is_attached, "{} is still attached", volume.name_any());
     let spec: PersistentVolumeSpec = volume.spec.clone().unwrap_or_default();
     let request = v1::DeleteVolumeRequest {
         volume_id: spec.csi.map(|source| source.volume_handle).unwrap_or_default(),
