@@ -56,7 +56,7 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     };
     let machine_shutdown = checked.machine_shutdown();
     components::start(checked, &node, clients, &tls, &shutdown)?;
-    memory::keep_small(&shutdown);
+    memory::purge_regularly(&shutdown);
     service::notify("READY=1");
     service::wait_for_signal().await?;
     service::notify("STOPPING=1");

@@ -16,7 +16,6 @@ use crate::commands::{check_config, installed_programs, loops, reset, snapshot, 
 use crate::flags::joining::ServerAction;
 use crate::flags::{Cli, Command, ServerOptions, config_file};
 
-#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

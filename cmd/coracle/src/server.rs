@@ -156,7 +156,7 @@ impl Running<'_> {
     fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
         let shutdown = &self.stages.loops;
         self.context.certificates.keep_renewed(shutdown);
-        memory::keep_small(shutdown);
+        memory::purge_regularly(shutdown);
         let has_routes = ingress::start(self.context, self.server, self.node, &self.stages.gateway);
         self.addresses.start(self.context, self.server, self.storage, has_routes, &self.stages.addresses);
         let Some(checked) = node else { return Ok(()) };

@@ -41,7 +41,7 @@ pub enum Omitted {
 
 /// A JSON field with its path in protobuf, from the outermost message, and the type that declares it.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ProtobufField {
     pub numbers: Vec<u32>,
     pub owner: String,
     pub field: GoField,
@@ -124,13 +124,13 @@ impl Facts {
     }
 
     /// Returns the JSON fields of a type.
-    pub fn places(&self, definition: &str) -> BTreeMap<String, Place> {
+    pub fn places(&self, definition: &str) -> BTreeMap<String, ProtobufField> {
         let mut places = BTreeMap::new();
         self.collect(definition, &[], &mut places);
         places
     }
 
-    fn collect(&self, definition: &str, outer: &[u32], places: &mut BTreeMap<String, Place>) {
+    fn collect(&self, definition: &str, outer: &[u32], places: &mut BTreeMap<String, ProtobufField>) {
         for field in self.types.get(definition).into_iter().flatten() {
             let mut numbers: Vec<u32> = outer.iter().copied().chain(field.number).collect();
             if field.name.is_empty() {
@@ -139,7 +139,7 @@ impl Facts {
             }
             // The message around such a list has no other field.
             numbers.extend(field.type_.starts_with("()").then_some(1));
-            let place = Place { numbers, owner: definition.to_owned(), field: field.clone() };
+            let place = ProtobufField { numbers, owner: definition.to_owned(), field: field.clone() };
             places.insert(field.name.clone(), place);
         }
     }

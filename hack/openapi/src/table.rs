@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use crate::definitions::{Definitions, Root};
-use crate::facts::{Facts, GoField, Omitted, Place};
+use crate::facts::{Facts, GoField, Omitted, ProtobufField};
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 const REF: &str = "#/components/schemas/";
@@ -196,7 +196,7 @@ fn line(cells: [&str; 11]) -> String {
 }
 
 /// Joins field numbers with dots.
-fn wire(place: &Place) -> String {
+fn wire(place: &ProtobufField) -> String {
     place.numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(".")
 }
 

@@ -18,7 +18,7 @@ pub struct Protocols {
 
 pub const ALL: [Protocols; 5] = [
     Protocols {
-        package: "cri",
+        package: "node/cri",
         folder: "cri",
         files: &[
             "runtime.proto",
@@ -31,25 +31,25 @@ pub const ALL: [Protocols; 5] = [
         configure: |builder| builder.build_server(false).btree_map("."),
     },
     Protocols {
-        package: "csi",
+        package: "node/csi",
         folder: "csi",
         files: &["csi.proto", "registration.proto"],
         configure: |builder| builder.btree_map("."),
     },
     Protocols {
-        package: "device-plugin",
+        package: "node/device-plugin",
         folder: "device-plugin",
         files: &["api.proto", "pod-resources.proto"],
         configure: |builder| builder.btree_map("."),
     },
     Protocols {
-        package: "dra",
+        package: "node/dra",
         folder: "dra",
         files: &["v1.proto", "v1beta1.proto", "health-v1.proto", "health-v1alpha1.proto"],
         configure: |builder| builder.btree_map("."),
     },
     Protocols {
-        package: "raft",
+        package: "store/raft",
         folder: "peer/v1",
         files: &["peer.proto"],
         // Slices entries and records out of the received buffer instead of copying them.

@@ -9,17 +9,15 @@ use std::path::{Path, PathBuf};
 /// none.
 const ALLOWED: &[(&str, usize, &str)] = &[
     ("hack/openapi", 3, "operations refer to schemas, which are collected from paths"),
-    ("pkg/apimachinery", 2, "field owners follow patches, and apply patches need the owners"),
-    ("pkg/apis", 6, "certificates, pods and workloads share validation"),
-    ("pkg/cel", 9, "values compare and print themselves with functions of the library"),
-    ("pkg/cni", 3, "host ports are part of the plugin that also cleans them up"),
-    ("pkg/cri", 3, "containerd's own API completes the CRI service"),
-    ("pkg/kubelet", 25, "most components take the whole `Kubelet` and its configuration"),
-    ("pkg/mvcc", 2, "the change feed reads the store that feeds it"),
-    ("pkg/raft", 8, "members, peers and the core call each other"),
-    ("pkg/scheduler", 8, "the cluster's state and its types are built from each other"),
-    ("pkg/storage", 3, "lists and updates are methods of the storage"),
-    ("pkg/structural", 5, "schemas and their table refer to each other"),
+    ("pkg/base/apimachinery", 2, "field owners follow patches, and apply patches need the owners"),
+    ("pkg/api/apis", 6, "certificates, pods and workloads share validation"),
+    ("pkg/base/cel", 9, "values compare and print themselves with functions of the library"),
+    ("pkg/network/cni", 3, "host ports are part of the plugin that also cleans them up"),
+    ("pkg/node/cri", 3, "containerd's own API completes the CRI service"),
+    ("pkg/store/mvcc", 2, "the change feed reads the store that feeds it"),
+    ("pkg/control/scheduler", 8, "the cluster's state and its types are built from each other"),
+    ("pkg/store/storage", 3, "lists and updates are methods of the storage"),
+    ("pkg/api/structural", 5, "schemas and their table refer to each other"),
     ("test/bench", 4, "loads are defined in the modules that use their common part"),
     ("test/chaos", 2, "a group of servers checks its own views"),
     ("test/e2e", 2, "HTTP and its wire format share types"),
@@ -126,8 +124,9 @@ fn exported(root: &str, modules: &BTreeSet<String>) -> BTreeMap<String, String> 
 fn modules_do_not_import_each_other_in_circles() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut wrong = Vec::new();
-    for folder in ["cmd", "hack", "pkg", "test"] {
-        for package in entries(&root.join(folder)) {
+    let subjects = entries(&root.join("pkg")).into_iter().map(|subject| format!("pkg/{}", stem(&subject)));
+    for folder in ["cmd", "hack", "test"].map(String::from).into_iter().chain(subjects) {
+        for package in entries(&root.join(&folder)) {
             let name = format!("{folder}/{}", stem(&package));
             let imports = imports(&package.join("src"));
             let circular = circular(&imports);

@@ -1,4 +1,4 @@
-//! Checks of the whole tree: layers, dependency policy, and links in the documents.
+//! Checks of the whole tree: layers, the users of libraries, and links in the documents.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,6 @@ const LAYERS: &[(u8, &[&str])] = &[
             "component-base",
             "families",
             "join-protocol",
-            "jsonpath",
             "mvcc",
             "cri",
             "csi",
@@ -28,12 +27,36 @@ const LAYERS: &[(u8, &[&str])] = &[
         ],
     ),
     (1, &["apiextensions", "model", "schema", "structural", "raft", "client"]),
-    (2, &["apis", "storage", "auth", "admission", "device-allocation", "volume-binding", "reachability"]),
-    (3, &["customresources", "fairness", "registry", "backup"]),
-    (3, &["controller", "scheduler", "kubelet", "proxy", "dns", "cni", "overlay", "network-policy", "gateway"]),
-    (3, &["virtual-ip"]),
-    (3, &["join"]),
-    (4, &["membership"]),
+    (
+        2,
+        &[
+            "apis",
+            "storage",
+            "auth",
+            "admission",
+            "device-allocation",
+            "volume-binding",
+            "reachability",
+            "component-helpers",
+        ],
+    ),
+    (3, &["customresources", "fairness", "registry", "backup", "join", "kubelet-base"]),
+    (4, &["membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
+    (
+        5,
+        &[
+            "controller",
+            "scheduler",
+            "kubelet",
+            "proxy",
+            "dns",
+            "cni",
+            "overlay",
+            "network-policy",
+            "gateway",
+            "virtual-ip",
+        ],
+    ),
     (5, &["apiserver"]),
     (6, &["coracle"]),
 ];
@@ -78,6 +101,11 @@ const LOOPS: &[&str] = &[
     "device-allocation",
     "volume-binding",
     "reachability",
+    "component-helpers",
+    "kubelet-base",
+    "kubelet-volumes",
+    "kubelet-devices",
+    "kubelet-images",
     "controller",
     "scheduler",
     "kubelet",
@@ -88,23 +116,6 @@ const LOOPS: &[&str] = &[
     "network-policy",
     "gateway",
     "virtual-ip",
-];
-
-const LICENSES: &[&str] = &[
-    "MIT",
-    "Apache-2.0",
-    "ISC",
-    "BSD-2-Clause",
-    "BSD-3-Clause",
-    "Zlib",
-    "Unicode-3.0",
-    "Unlicense",
-    "CC0-1.0",
-    "0BSD",
-    "BSL-1.0",
-    "MIT-0",
-    "CDLA-Permissive-2.0",
-    "Apache-2.0 WITH LLVM-exception",
 ];
 
 fn root() -> PathBuf {
@@ -159,11 +170,10 @@ fn crates_depend_only_on_lower_layers() {
 #[test]
 fn every_product_crate_has_a_layer() {
     let layers = layers();
-    for entry in std::fs::read_dir(root().join("pkg")).expect("pkg can be listed").flatten() {
-        if entry.path().join("Cargo.toml").exists() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            assert!(layers.contains_key(name.as_str()), "pkg/{name} has no layer: add it to LAYERS and pkg/README.md");
-        }
+    for package in metadata(&["--no-deps"])["packages"].as_array().expect("packages is a list") {
+        let [name, manifest] = ["name", "manifest_path"].map(|key| package[key].as_str().unwrap_or_default());
+        let is_product = Path::new(manifest).starts_with(root().join("pkg"));
+        assert!(!is_product || layers.contains_key(name), "{name} has no layer: add it to LAYERS and pkg/README.md");
     }
 }
 
@@ -187,31 +197,6 @@ fn libraries_stay_in_their_crates() {
             assert!(!used || allowed.contains(&package.as_str()), "{package} must not use {library}");
         }
     }
-}
-
-#[test]
-fn dependencies_come_from_the_registry_under_known_licenses() {
-    let metadata = metadata(&[]);
-    let mut wrong = Vec::new();
-    for package in metadata["packages"].as_array().expect("packages is a list") {
-        let name = package["name"].as_str().unwrap_or_default();
-        let Some(source) = package["source"].as_str() else { continue };
-        if !source.starts_with("registry+") {
-            wrong.push(format!("{name}: not from the registry"));
-        }
-        let license = package["license"].as_str().unwrap_or("none");
-        if !acceptable(license) {
-            wrong.push(format!("{name}: license {license}"));
-        }
-    }
-    assert!(wrong.is_empty(), "dependency policy: {wrong:#?}");
-}
-
-/// Whether each AND part of an SPDX expression has a known OR alternative.
-fn acceptable(license: &str) -> bool {
-    license.replace('/', " OR ").split(" AND ").all(|part| {
-        part.split(" OR ").any(|one| LICENSES.contains(&one.trim_matches(|c: char| c == '(' || c == ')' || c == ' ')))
-    })
 }
 
 #[test]

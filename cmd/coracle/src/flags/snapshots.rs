@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use apimachinery::cron::{CronError, Schedule};
 use clap::{Args, Subcommand, ValueEnum};
-use controller::Schedule;
 use jiff::tz::TimeZone;
 
 /// Scheduled snapshots of a server.
@@ -129,8 +129,8 @@ pub enum Output {
     Json,
 }
 
-fn parse_schedule(text: &str) -> Result<Schedule, String> {
-    Schedule::parse(text, TimeZone::system())
+fn parse_schedule(text: &str) -> Result<Schedule, CronError> {
+    Schedule::parse_crontab(text, TimeZone::system())
 }
 
 fn parse_name(text: &str) -> Result<String, String> {

@@ -21,16 +21,16 @@ tests!(endpoints:
 );
 
 /// An address with a port number.
-type Place = (String, u64);
+type AddressAndPort = (String, u64);
 
-fn pairs(addresses: Vec<&Value>, ports: Option<&Vec<Value>>) -> BTreeSet<Place> {
+fn pairs(addresses: Vec<&Value>, ports: Option<&Vec<Value>>) -> BTreeSet<AddressAndPort> {
     let numbers: Vec<u64> = ports.into_iter().flatten().filter_map(|port| port["port"].as_u64()).collect();
     let texts = addresses.into_iter().filter_map(Value::as_str);
     texts.flat_map(|text| numbers.iter().map(move |number| (text.to_owned(), *number))).collect()
 }
 
 /// The ready places in an Endpoints object.
-fn in_endpoints(endpoints: &Value) -> BTreeSet<Place> {
+fn in_endpoints(endpoints: &Value) -> BTreeSet<AddressAndPort> {
     let subsets = endpoints["subsets"].as_array().into_iter().flatten();
     let places = subsets.flat_map(|subset| {
         let addresses = subset["addresses"].as_array().into_iter().flatten();
@@ -40,7 +40,7 @@ fn in_endpoints(endpoints: &Value) -> BTreeSet<Place> {
 }
 
 /// The ready places in EndpointSlices.
-fn in_slices(slices: &[Value]) -> BTreeSet<Place> {
+fn in_slices(slices: &[Value]) -> BTreeSet<AddressAndPort> {
     let places = slices.iter().flat_map(|slice| {
         let ready = slice["endpoints"].as_array().into_iter().flatten().filter(|e| e["conditions"]["ready"] != false);
         let addresses = ready.flat_map(|endpoint| endpoint["addresses"].as_array().into_iter().flatten());
@@ -54,12 +54,12 @@ fn selector_of(service: &str) -> String {
 }
 
 /// Waits until a Service's Endpoints and EndpointSlices both have exactly these places.
-async fn until(cluster: &Cluster, service: &str, expected: &BTreeSet<Place>) -> anyhow::Result<()> {
+async fn until(cluster: &Cluster, service: &str, expected: &BTreeSet<AddressAndPort>) -> anyhow::Result<()> {
     until_slices(cluster, service, expected).await?;
     until_endpoints(cluster, service, expected).await
 }
 
-async fn until_slices(cluster: &Cluster, service: &str, expected: &BTreeSet<Place>) -> anyhow::Result<()> {
+async fn until_slices(cluster: &Cluster, service: &str, expected: &BTreeSet<AddressAndPort>) -> anyhow::Result<()> {
     eventually(async || {
         let slices = cluster.of(ENDPOINT_SLICE).items(&selector_of(service)).await?;
         ensure!(!slices.is_empty(), "a Service with a selector MUST have an EndpointSlice");
@@ -70,7 +70,7 @@ async fn until_slices(cluster: &Cluster, service: &str, expected: &BTreeSet<Plac
     .await
 }
 
-async fn until_endpoints(cluster: &Cluster, service: &str, expected: &BTreeSet<Place>) -> anyhow::Result<()> {
+async fn until_endpoints(cluster: &Cluster, service: &str, expected: &BTreeSet<AddressAndPort>) -> anyhow::Result<()> {
     eventually(async || {
         let found = in_endpoints(&cluster.of(ENDPOINTS).get(service).await?);
         ensure!(found == *expected, "the Endpoints {service} MUST have {expected:?}, not {found:?}");
@@ -80,7 +80,7 @@ async fn until_endpoints(cluster: &Cluster, service: &str, expected: &BTreeSet<P
 }
 
 /// Two idle pods that a Service selects, and their places at port 3000.
-async fn two_pods(cluster: &Cluster) -> anyhow::Result<BTreeSet<Place>> {
+async fn two_pods(cluster: &Cluster) -> anyhow::Result<BTreeSet<AddressAndPort>> {
     let pods = cluster.of(POD);
     let mut places = BTreeSet::new();
     for name in ["one", "two"] {
@@ -179,7 +179,7 @@ async fn mirrored(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// A pod of the Service `web`, whose container has this named port.
-async fn serve(cluster: &Cluster, name: &str, port: (&str, u16)) -> anyhow::Result<Place> {
+async fn serve(cluster: &Cluster, name: &str, port: (&str, u16)) -> anyhow::Result<AddressAndPort> {
     let ip = server_of(cluster, name, "web", &[port]).await?;
     Ok((ip.as_str().context("an address")?.to_owned(), port.1.into()))
 }

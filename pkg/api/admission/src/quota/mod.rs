@@ -1,0 +1,11 @@
+//! ResourceQuota: the usage of an object ([`usage`]), the usage of a namespace ([`recount`](fn@recount)), and
+//! the charge for a write ([`ResourceQuota`]). The first two are pure; a quota controller uses them too.
+
+mod charge;
+mod extended;
+mod recount;
+mod scopes;
+mod usage;
+
+pub use charge::{Charge, ResourceQuota};
+pub use recount::{recount, watched_resources};

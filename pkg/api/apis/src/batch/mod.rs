@@ -1,0 +1,24 @@
+//! Rows of `batch`.
+
+mod cronjob;
+mod indexes;
+mod job;
+mod job_policies;
+mod job_spec;
+mod job_status;
+mod job_update;
+
+use crate::resource::{Row, Subresource};
+
+const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> Row {
+    Row {
+        categories: &["all"],
+        subresources: &[Subresource::STATUS],
+        ..Row::namespaced("batch", "v1", plural, singular, kind)
+    }
+}
+
+pub const ROWS: &[Row] = &[cronjob::ROW, job::ROW];
+
+#[cfg(test)]
+mod tests;

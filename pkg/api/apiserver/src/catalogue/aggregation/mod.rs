@@ -1,0 +1,146 @@
+//! Aggregated APIs: group versions that other servers of the cluster serve, registered by APIServices.
+//!
+//! `upkeep::availability` queries these servers and publishes the results here. Discovery and OpenAPI only read these
+//! results, so that an unresponsive server delays no client. `stream::aggregated` forwards requests.
+
+mod discovery;
+mod openapi;
+mod priorities;
+
+use std::sync::Arc;
+
+use apimachinery::meta::ObjectExt as _;
+use arc_swap::ArcSwap;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::outbound::{Destination, Outbound, Trust};
+
+pub use discovery::{document_key, group, resources_of, with_documents, with_groups, with_items};
+pub use openapi::Foreign;
+pub use priorities::{CUSTOM_GROUP_PRIORITY, group_priority, version_priority};
+
+/// The API servers behind APIServices.
+pub struct Aggregation {
+    pub outbound: Arc<Outbound>,
+    remotes: ArcSwap<Vec<Arc<Remote>>>,
+}
+
+/// A group version behind a Service.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Remote {
+    /// The name of the APIService: `v1.example.com`.
+    pub name: String,
+    pub group: String,
+    pub version: String,
+    pub group_priority: i64,
+    pub version_priority: i64,
+    /// `{ namespace, name, port }`.
+    pub service: Value,
+    pub trust: Trust,
+    pub available: bool,
+    /// The resources in the form of aggregated discovery; null if they are unknown.
+    pub resources: Value,
+    /// The URL of its OpenAPI v3 document, with a hash; empty if there is none.
+    pub document: String,
+    /// The part of its OpenAPI v2 document about this group version.
+    pub foreign: Option<Arc<Foreign>>,
+}
+
+impl Remote {
+    /// Parses an APIService; `None` if it refers to this server.
+    pub fn of(object: &Value) -> Option<Self> {
+        let spec = object.get("spec")?;
+        let service = spec.get("service").filter(|service| !service.is_null())?;
+        let trust = if spec.get("insecureSkipTLSVerify").and_then(Value::as_bool) == Some(true) {
+            Trust::Anyone
+        } else {
+            Trust::Authorities(STANDARD.decode(spec.str_at("caBundle")).unwrap_or_default())
+        };
+        Some(Self {
+            name: object.name().to_owned(),
+            group: spec.str_at("group").to_owned(),
+            version: spec.str_at("version").to_owned(),
+            group_priority: spec.i64_at("groupPriorityMinimum").unwrap_or_default(),
+            version_priority: spec.i64_at("versionPriority").unwrap_or_default(),
+            service: service.clone(),
+            trust,
+            available: false,
+            resources: Value::Null,
+            document: String::new(),
+            foreign: None,
+        })
+    }
+
+    /// Whether this server itself responds.
+    pub fn is_own(&self) -> bool {
+        self.service.is_null()
+    }
+
+    pub fn place(&self) -> Destination {
+        Destination::of_service(&self.service)
+    }
+
+    /// The path of its discovery document.
+    pub fn path(&self) -> String {
+        format!("/apis/{}/{}", self.group, self.version)
+    }
+}
+
+/// The resources of `metrics.k8s.io`: name, kind, and whether they are namespaced.
+pub const USAGE_RESOURCES: [(&str, &str, bool); 2] = [("nodes", "NodeMetrics", false), ("pods", "PodMetrics", true)];
+
+/// This server's own `metrics.k8s.io`, until another server registers it.
+fn usage() -> Remote {
+    let (group, version) = ("metrics.k8s.io", "v1beta1");
+    let resources = USAGE_RESOURCES.map(|(name, kind, namespaced)| {
+        json!({
+            "resource": name, "responseKind": { "group": group, "version": version, "kind": kind },
+            "scope": if namespaced { "Namespaced" } else { "Cluster" }, "singularResource": "", "verbs": ["get", "list"],
+        })
+    });
+    Remote {
+        name: format!("{version}.{group}"),
+        group: group.to_owned(),
+        version: version.to_owned(),
+        // Those of metrics-server.
+        group_priority: 100,
+        version_priority: 100,
+        service: Value::Null,
+        trust: Trust::Anyone,
+        available: true,
+        resources: resources.into(),
+        document: String::new(),
+        foreign: None,
+    }
+}
+
+impl Aggregation {
+    pub fn new(outbound: Arc<Outbound>) -> Self {
+        Self { outbound, remotes: ArcSwap::from_pointee(vec![Arc::new(usage())]) }
+    }
+
+    /// All group versions that are not kinds of this server: those of other servers, and `metrics.k8s.io`.
+    pub fn remotes(&self) -> Arc<Vec<Arc<Remote>>> {
+        self.remotes.load_full()
+    }
+
+    /// Replaces the list.
+    pub fn publish(&self, mut remotes: Vec<Arc<Remote>>) {
+        let own = usage();
+        if !remotes.iter().any(|remote| remote.name == own.name) {
+            remotes.push(Arc::new(own));
+        }
+        self.remotes.store(Arc::new(remotes));
+    }
+
+    /// The OpenAPI v2 documents of other servers, sorted by group priority.
+    pub fn documents(&self) -> Vec<Arc<Foreign>> {
+        let remotes = self.remotes();
+        let mut known: Vec<(i64, &Arc<Foreign>)> =
+            remotes.iter().filter_map(|remote| Some((remote.group_priority, remote.foreign.as_ref()?))).collect();
+        known.sort_by_key(|(priority, _)| std::cmp::Reverse(*priority));
+        known.into_iter().map(|(_, document)| document.clone()).collect()
+    }
+}

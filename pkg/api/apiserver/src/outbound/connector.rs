@@ -1,0 +1,161 @@
+//! Connects to webhooks, aggregated servers and token issuers.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use apimachinery::ApiError;
+use apimachinery::meta::ObjectExt as _;
+use http::Uri;
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::rt::TokioIo;
+use rand::seq::SliceRandom as _;
+use rustls::pki_types::ServerName;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::dial::{self, BoxStream};
+use super::pods::{self, Pods};
+use super::{Destination, Way, trust};
+use crate::http::body::BoxError;
+
+/// Timeout of the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of endpoints to try for a Service, because one may have just disappeared.
+const TRIES: usize = 3;
+
+/// Connects to a fixed server, regardless of the URL of the request.
+#[derive(Clone)]
+pub struct Connector(Arc<Inner>);
+
+struct Inner {
+    way: Arc<Way>,
+    place: Destination,
+    tls: Arc<rustls::ClientConfig>,
+}
+
+impl Connector {
+    pub fn new(way: Arc<Way>, place: Destination, tls: Arc<rustls::ClientConfig>) -> Self {
+        Self(Arc::new(Inner { way, place, tls }))
+    }
+
+    /// Connects and verifies the server's certificate.
+    pub async fn connect(&self) -> Result<TlsStream<BoxStream>, String> {
+        let Inner { way, place, tls } = &*self.0;
+        let stream = match place {
+            Destination::Service { namespace, name, port } => way.to_service(namespace, name, *port).await?,
+            Destination::Host { name, port } => to_host(name, *port).await?,
+        };
+        let name = ServerName::try_from(place.server_name()).map_err(|error| error.to_string())?;
+        let handshake = TlsConnector::from(tls.clone()).connect(name, stream);
+        let done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
+        done.map_err(|_| "net/http: TLS handshake timeout".to_owned())?.map_err(|error| trust::go_text(&error))
+    }
+}
+
+/// Resolves the name and tries each of its addresses.
+async fn to_host(name: &str, port: u16) -> Result<BoxStream, String> {
+    let found =
+        tokio::net::lookup_host((name, port)).await.map_err(|_| format!("dial tcp: lookup {name}: no such host"))?;
+    let mut failed = format!("dial tcp: lookup {name}: no such host");
+    for address in found.take(TRIES) {
+        match dial::connect(&address.ip().to_string(), port).await {
+            Ok(stream) => return Ok(Box::new(stream)),
+            Err(error) => failed = format!("dial tcp {address}: {}", dial::go_text(&error)),
+        }
+    }
+    Err(failed)
+}
+
+impl Way {
+    async fn to_service(&self, namespace: &str, name: &str, port: u16) -> Result<BoxStream, String> {
+        let service = self.registry.read("", "services", namespace, name);
+        let service = service.ok_or_else(|| format!("service {name:?} not found"))?;
+        let kind = service.str_at("spec/type");
+        if kind == "ExternalName" {
+            return Err(format!("unsupported service type {kind:?}"));
+        }
+        let ports = service.array_at("spec/ports");
+        let found = ports.iter().find(|one| one.i64_at("port") == Some(port.into()));
+        let port_name =
+            found.ok_or_else(|| format!("no service port {port} found for service {name:?}"))?.str_at("name");
+        let mut endpoints = pods::endpoints(&self.registry, namespace, name, port_name);
+        endpoints.shuffle(&mut rand::rng());
+        let pods = Pods { registry: &self.registry, kubelets: &self.kubelets, on_their_network: self.on_pod_network };
+        let mut failed = format!("no endpoints available for service {name:?}");
+        for endpoint in endpoints.iter().take(TRIES) {
+            match pods.connect(endpoint).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failed = bare(&error),
+            }
+        }
+        Err(failed)
+    }
+}
+
+/// Removes the prefix that is meant for clients of the proxy endpoints.
+fn bare(error: &ApiError) -> String {
+    let message = error.message();
+    message.strip_prefix("error trying to reach service: ").unwrap_or(message).to_owned()
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = Secure;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<Secure, BoxError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let connector = self.clone();
+        Box::pin(async move { Ok(Secure(TokioIo::new(connector.connect().await?))) })
+    }
+}
+
+/// A TLS connection that reports the negotiated HTTP version.
+pub struct Secure(TokioIo<TlsStream<BoxStream>>);
+
+impl Connection for Secure {
+    fn connected(&self) -> Connected {
+        let (_, session) = self.0.inner().get_ref();
+        let connected = Connected::new();
+        if session.alpn_protocol() == Some(b"h2") { connected.negotiated_h2() } else { connected }
+    }
+}
+
+impl Read for Secure {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buffer)
+    }
+}
+
+impl Write for Secure {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, buffer)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write_vectored(cx, buffers)
+    }
+}

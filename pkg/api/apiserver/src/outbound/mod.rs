@@ -1,0 +1,133 @@
+//! Connections to other servers: webhooks for admission and conversion, aggregated API servers, token issuers, and
+//! kubelets. All use HTTPS, to a Service of the cluster or a configured URL.
+//!
+//! Connections are reused, with HTTP/2 if the server supports it. Redirects are not followed. Start reading at
+//! [`Outbound`]; `place` identifies a server, `trust` verifies it, and `webhook` sends a request.
+
+mod connector;
+mod conversion;
+pub mod dial;
+mod documents;
+pub mod identity;
+mod place;
+pub mod pods;
+mod trust;
+pub mod usage;
+mod webhook;
+
+use std::collections::HashMap;
+use std::error::Error as _;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper_util::client::legacy::Client as HttpClient;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
+use registry::Registry;
+
+use crate::http::body::BoxError;
+use connector::Connector;
+use dial::BoxStream;
+
+pub use conversion::Conversion;
+pub use dial::KubeletDialer;
+pub use place::Destination;
+pub use trust::Trust;
+
+/// The body of a request.
+pub type Body = UnsyncBoxBody<Bytes, BoxError>;
+/// An HTTP client for one server.
+pub type Client = HttpClient<Connector, Body>;
+
+/// The number of cached clients. A cluster has a few dozen.
+const CLIENTS_MAX: usize = 512;
+/// The defaults of Go's client: lifetime of idle connections, and interval and timeout of health checks.
+const IDLE: Duration = Duration::from_secs(90);
+const SILENT: Duration = Duration::from_secs(30);
+const PING: Duration = Duration::from_secs(15);
+
+/// Sends requests to other servers.
+pub struct Outbound {
+    way: Arc<Way>,
+    /// The client certificate for aggregated servers; webhooks do not get one.
+    identity: OnceLock<pki::Identity>,
+    clients: Mutex<HashMap<(Destination, Trust), Client>>,
+}
+
+/// The data needed to reach a Service.
+pub struct Way {
+    registry: Arc<Registry>,
+    kubelets: KubeletDialer,
+    on_pod_network: bool,
+}
+
+impl Outbound {
+    /// `kubelet_tls` and `on_pod_network` are those of [`crate::Config`].
+    pub fn new(registry: Arc<Registry>, kubelet_tls: Arc<rustls::ClientConfig>, on_pod_network: bool) -> Arc<Self> {
+        let way = Way { registry, kubelets: KubeletDialer::new(kubelet_tls), on_pod_network };
+        Arc::new(Self { way: Arc::new(way), identity: OnceLock::new(), clients: Mutex::default() })
+    }
+
+    /// Sets the client certificate. Only the first call has an effect.
+    pub fn identify(&self, identity: pki::Identity) {
+        let _ = self.identity.set(identity);
+    }
+
+    /// Opens a dedicated HTTP/1.1 connection, which can be upgraded to another protocol.
+    ///
+    /// # Errors
+    ///
+    /// Says why the connection failed.
+    pub async fn connect(&self, place: &Destination, trust: &Trust) -> Result<BoxStream, String> {
+        Ok(Box::new(self.connector(place, trust, &[b"http/1.1"])?.connect().await?))
+    }
+
+    fn connector(&self, place: &Destination, trust: &Trust, protocols: &[&[u8]]) -> Result<Connector, String> {
+        let mut tls = trust.config(self.identity.get())?;
+        tls.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+        Ok(Connector::new(self.way.clone(), place.clone(), Arc::new(tls)))
+    }
+
+    /// Returns the client for a server, which is cached with its connections.
+    ///
+    /// # Errors
+    ///
+    /// Reports an invalid `trust`.
+    pub fn client(&self, place: &Destination, trust: &Trust) -> Result<Client, String> {
+        let key = (place.clone(), trust.clone());
+        if let Some(client) = self.clients.lock().get(&key) {
+            return Ok(client.clone());
+        }
+        let connector = self.connector(place, trust, &[b"h2", b"http/1.1"])?;
+        let client = HttpClient::builder(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE)
+            .http2_keep_alive_interval(SILENT)
+            .http2_keep_alive_timeout(PING)
+            .build(connector);
+        let mut clients = self.clients.lock();
+        if clients.len() >= CLIENTS_MAX {
+            // Rare: most of them belong to servers that no longer exist.
+            clients.clear();
+        }
+        clients.insert(key, client.clone());
+        Ok(client)
+    }
+}
+
+/// Go's message for a failed request.
+pub fn go_text(error: &hyper_util::client::legacy::Error) -> String {
+    let Some(mut cause) = error.source() else { return error.to_string() };
+    if let Some(hyper) = cause.downcast_ref::<hyper::Error>()
+        && (hyper.is_incomplete_message() || hyper.is_closed())
+    {
+        return "EOF".to_owned();
+    }
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    cause.to_string()
+}

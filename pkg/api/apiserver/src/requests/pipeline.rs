@@ -1,0 +1,203 @@
+//! The steps of every request: deadline, authentication, impersonation, fairness, authorization, dispatch, metrics.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use apimachinery::{ApiError, ApiResult, UserInfo};
+use auth::Attributes;
+use bytes::Bytes;
+use fairness::{Flow, Ticket};
+use futures::FutureExt as _;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Request};
+use hyper::upgrade::OnUpgrade;
+use parking_lot::Mutex;
+use registry::Found;
+
+use super::peer::Peer;
+use super::{dispatch, limits, width};
+use crate::http::body::RequestBody;
+use crate::http::path::RequestInfo;
+use crate::http::query::Query;
+use crate::http::respond::{self, Response};
+use crate::nonresource::joining;
+use crate::state::{Context, State};
+
+const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
+const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
+
+/// Marks responses that users read live and may pause: logs, consoles, forwarded streams.
+#[derive(Clone, Copy)]
+pub struct Patient;
+
+/// Values that are set during a request and outlive its handler.
+#[derive(Default)]
+struct Admitted {
+    flow: OnceLock<Arc<Flow>>,
+    ticket: OnceLock<Ticket>,
+}
+
+/// Serves one request. Every error becomes a `Status`. The span leaves out the query, which can hold a command's secrets.
+#[tracing::instrument(name = "request", level = "debug", skip_all, fields(method = %request.method(), path = request.uri().path()))]
+pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<Peer>) -> Response {
+    let started = Instant::now();
+    let (mut parts, body) = request.into_parts();
+    let upgrade = parts.extensions.remove::<OnUpgrade>();
+    let query = Query::parse(parts.uri.query().unwrap_or(""));
+    let info = RequestInfo::parse(&parts.method, parts.uri.path(), &query);
+    if !server.readiness.is_started()
+        && let Err(error) = Box::pin(wait_for_start(&server, &parts, &peer)).await
+    {
+        return respond::error(&parts, &error);
+    }
+    let catalogue;
+    let mut found = server.config.registry.built_in().find(info.group, info.version, info.resource);
+    if found.is_none() && info.is_resource {
+        catalogue = server.definitions.catalogue_for(&server.config.registry, &info).await;
+        found = catalogue.find(info.group, info.version, info.resource);
+    }
+    let served = server.metrics.start(&info, found);
+    let patient = info.is_long_running() && info.verb != "watch";
+    let limit = if info.is_long_running() { Ok(None) } else { limits::deadline(&query).map(Some) };
+    let admitted = Admitted::default();
+    let outcome = match limit {
+        Ok(limit) => {
+            let work = run(&server, &parts, info, found, query, body, upgrade, &peer, limit, &admitted);
+            let work = AssertUnwindSafe(work).catch_unwind();
+            match limit {
+                None => work.await,
+                Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Ok(Err(limits::overdue()))),
+            }
+        }
+        Err(error) => Ok(Err(error)),
+    };
+    let mut response = match outcome {
+        Ok(Ok(response)) => respond::compress(&parts.headers, response),
+        Ok(Err(error)) => respond::error(&parts, &error),
+        Err(_) => {
+            tracing::error!(path = parts.uri.path(), "request handler panicked");
+            respond::error(&parts, &ApiError::internal("the server failed to handle this request"))
+        }
+    };
+    if let Some(flow) = admitted.flow.get() {
+        response.headers_mut().insert(FLOW_SCHEMA, uid(&flow.schema_uid));
+        response.headers_mut().insert(PRIORITY_LEVEL, uid(&flow.level_uid));
+    }
+    if patient {
+        response.extensions_mut().insert(Patient);
+    }
+    server.metrics.done(&served, response.status().as_u16(), started.elapsed());
+    response
+}
+
+/// Holds a request back until the server has started. Only administrators, who need no roles, may ask how it is doing.
+async fn wait_for_start(server: &State, parts: &Parts, peer: &Peer) -> ApiResult<()> {
+    if let Some(starting) = joining::not_yet(server, parts) {
+        return Err(starting);
+    }
+    let is_admin = |user: Arc<UserInfo>| user.groups.iter().any(|group| group == "system:masters");
+    if dispatch::is_about_server(parts.uri.path()) && authenticate(server, parts, peer).await.is_ok_and(is_admin) {
+        return Ok(());
+    }
+    server.readiness.started().await
+}
+
+fn uid(text: &Bytes) -> HeaderValue {
+    HeaderValue::from_maybe_shared(text.clone()).unwrap_or(HeaderValue::from_static(""))
+}
+
+async fn run<'a>(
+    server: &'a Arc<State>,
+    parts: &'a Parts,
+    info: RequestInfo<'a>,
+    found: Option<Found<'a>>,
+    query: Query<'a>,
+    body: RequestBody,
+    upgrade: Option<OnUpgrade>,
+    peer: &Peer,
+    limit: Option<Duration>,
+    admitted: &Admitted,
+) -> ApiResult<Response> {
+    if let Some(starting) = joining::not_yet(server, parts) {
+        return Err(starting);
+    }
+    let user = authenticate(server, parts, peer).await?;
+    let user = match auth::impersonation::impersonate(&parts.headers, &user, &*server.config.authorizer)? {
+        Some(other) => Arc::new(other),
+        None => user,
+    };
+    let is_in_process = peer.is_in_process();
+    let context = Context { server, parts, info, found, query, user, is_in_process, upgrade: Mutex::new(upgrade) };
+    let name = selected_name(&context);
+    let attributes = context.attributes(name.as_deref());
+    // Like upstream, streams to kubelets need no seat, and watches only need one while they start.
+    if !context.info.is_long_running() || context.info.verb == "watch" {
+        let patience = limits::patience(limit);
+        enter(&context, &attributes, if is_in_process { None } else { Some(patience) }, admitted).await?;
+    }
+    auth::authz::require(&*server.config.authorizer, &attributes)?;
+    dispatch::serve(&context, body).await
+}
+
+/// Waits for a seat. Callers in this process have no `patience` and wait as long as necessary.
+async fn enter(
+    context: &Context<'_>,
+    attributes: &Attributes<'_>,
+    patience: Option<Duration>,
+    admitted: &Admitted,
+) -> ApiResult<()> {
+    let count = || context.found.map_or(0, |found| context.registry().count(found.resource, context.scope(found)));
+    let width = width::width(&context.info, &context.query, count);
+    let (flow, outcome) = context.server.fairness.enter(attributes, patience, width).await;
+    if let Some(flow) = flow {
+        let _ = admitted.flow.set(flow);
+    }
+    if let Some(ticket) = outcome.map_err(|_| limits::too_many())? {
+        let _ = admitted.ticket.set(ticket);
+    }
+    Ok(())
+}
+
+/// The user that an in-process caller stated, or that of the credentials.
+async fn authenticate(server: &State, parts: &Parts, peer: &Peer) -> ApiResult<Arc<UserInfo>> {
+    if peer.is_in_process() {
+        if let Some(user) = parts.extensions.get::<Arc<UserInfo>>() {
+            return Ok(user.clone());
+        }
+        if let Some(user) = parts.extensions.get::<UserInfo>() {
+            return Ok(Arc::new(user.clone()));
+        }
+    }
+    let bare = !has_token(&parts.headers);
+    if let Some(user) = peer.known_user().filter(|_| bare) {
+        return Ok(user);
+    }
+    let mut user = server.config.authenticator.authenticate(parts, peer.certificates());
+    if user.is_err() && server.config.tokens.learn_of(parts).await {
+        user = server.config.authenticator.authenticate(parts, peer.certificates());
+    }
+    let user = user?.ok_or_else(auth::authn::unauthorized)?;
+    if bare && user.name != "system:anonymous" {
+        peer.remember(user.clone());
+    }
+    Ok(user)
+}
+
+/// Returns true if the request has credentials besides the connection's certificate.
+fn has_token(headers: &HeaderMap) -> bool {
+    headers.contains_key(http::header::AUTHORIZATION) || headers.contains_key(http::header::SEC_WEBSOCKET_PROTOCOL)
+}
+
+/// A list with `metadata.name=x` is authorized like a request for that object.
+fn selected_name(context: &Context<'_>) -> Option<String> {
+    if !matches!(context.info.verb, "list" | "watch" | "deletecollection") || !context.info.name.is_empty() {
+        return None;
+    }
+    let text = context.query.get("fieldSelector");
+    if !text.contains("metadata.name") {
+        return None;
+    }
+    let selector = apimachinery::fields::FieldSelector::parse(text).ok()?;
+    selector.exact("metadata.name").map(str::to_owned)
+}

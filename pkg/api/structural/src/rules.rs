@@ -1,0 +1,306 @@
+//! Evaluates the rules of schemas (`x-kubernetes-validations`): CEL expressions about parts of an object and their
+//! values before an update.
+
+use std::collections::HashMap;
+use std::sync::{Arc, RwLock};
+
+use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::tree::Tree;
+use cel::{Budget, Environment, Failure, Program, Type, Variables, kubernetes};
+use serde_json::Value;
+
+use crate::path;
+use crate::place::ValuePath;
+use crate::table::{Flags, Id, Table};
+use crate::types::declare;
+
+/// A rule as declared.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Rule {
+    expression: Box<str>,
+    message: Box<str>,
+    message_expression: Box<str>,
+    reason: Box<str>,
+    field_path: Box<str>,
+    /// Whether it is evaluated even if there was no old value.
+    optional_old: bool,
+}
+
+impl Rule {
+    pub fn new(rule: &Value) -> Self {
+        Self {
+            expression: rule.text("rule").trim().into(),
+            message: rule.text("message").trim().into(),
+            message_expression: rule.text("messageExpression").trim().into(),
+            reason: rule.text("reason").into(),
+            field_path: rule.text("fieldPath").into(),
+            optional_old: rule.flag("optionalOldSelf"),
+        }
+    }
+
+    /// The name of the rule in errors.
+    fn name(&self) -> &str {
+        if self.message.is_empty() { &self.expression } else { &self.message }
+    }
+}
+
+/// A compiled rule.
+#[derive(Debug)]
+struct Ready {
+    program: Result<Program, String>,
+    message: Option<Program>,
+    uses_old: bool,
+    /// Path of its errors below the value.
+    path: String,
+}
+
+type Compiled = Arc<[Ready]>;
+
+/// Compiled rules by schema. A schema's rules are compiled when an object first needs them.
+#[derive(Debug, Default)]
+pub struct Programs(RwLock<HashMap<Id, Compiled>>);
+
+impl Programs {
+    fn get(&self, table: &Table, id: Id) -> Compiled {
+        let known = self.0.read().ok().and_then(|known| known.get(&id).cloned());
+        known.unwrap_or_else(|| {
+            let compiled: Compiled = compile(table, id).into();
+            if let Ok(mut known) = self.0.write() {
+                known.insert(id, Arc::clone(&compiled));
+            }
+            compiled
+        })
+    }
+}
+
+fn compile(table: &Table, id: Id) -> Vec<Ready> {
+    let mut environment = kubernetes::schema();
+    let declared = declare(&mut environment, "selfType", table, id);
+    let of = declared.map_or(Type::Dyn, |declared| declared.of);
+    environment.set("self", of.clone());
+    environment.set("oldSelf", of.clone());
+    let mut optional = environment.clone();
+    optional.set("oldSelf", Type::optional(of));
+    let compile = |rule: &Rule| {
+        let environment: &Environment = if rule.optional_old { &optional } else { &environment };
+        let program = environment.program(&rule.expression, &[Type::Bool]);
+        let message = (!rule.message_expression.is_empty()).then(|| environment.program(&rule.message_expression, &[]));
+        Ready {
+            uses_old: program.as_ref().is_ok_and(|program| program.uses("oldSelf")),
+            program,
+            message: message.and_then(Result::ok),
+            path: table.shown_path(id, &rule.field_path),
+        }
+    };
+    table.node(id).rules().iter().map(compile).collect()
+}
+
+impl Table {
+    /// Converts a path to a field (`.labels['a.b']`) to the notation of field errors: `labels[a.b]`.
+    fn shown_path(&self, of: Id, path: &str) -> String {
+        let (mut shown, mut next) = (Path::default(), Some(of));
+        for name in path::names(path) {
+            let node = next.map(|id| self.node(id));
+            let is_key = node.is_some_and(|node| node.properties.is_empty());
+            shown = if is_key { shown.key(&name) } else { shown.child(&name) };
+            next = node.and_then(|node| self.field(node, &name));
+        }
+        if path.is_empty() { String::new() } else { shown.to_string() }
+    }
+}
+
+/// A value and its counterpart before the update.
+#[derive(Clone, Copy)]
+struct Pair<'a> {
+    of: Id,
+    old: &'a Value,
+    new: &'a Value,
+}
+
+/// Determines whether faults are ignored: if the value, or the nearest surrounding value that has a counterpart, is
+/// unchanged.
+#[derive(Clone, Copy, Default)]
+struct Ratchet<'a> {
+    own: Option<Pair<'a>>,
+    around: Option<Pair<'a>>,
+}
+
+impl<'a> Ratchet<'a> {
+    /// Moves down into the value; `part` finds the counterpart there.
+    fn below(self, part: impl FnOnce(Pair<'a>) -> Option<Pair<'a>>) -> Self {
+        self.own.map_or(self, |own| Self { own: part(own), around: Some(own) })
+    }
+}
+
+/// The cost budget is used up, so no more rules are evaluated.
+struct Spent;
+
+type Step = Result<(), Spent>;
+
+/// Errors and warnings from the rules for an object.
+#[derive(Debug, Default)]
+pub struct Findings {
+    pub errors: ErrorList,
+    /// Faults that are ignored because they existed before the update.
+    pub warnings: ErrorList,
+}
+
+/// State during the evaluation of one object's rules.
+struct Evaluation<'a> {
+    table: &'a Table,
+    programs: &'a Programs,
+    budget: Budget,
+    found: Findings,
+}
+
+/// Evaluates the rules for an object; `old` is the object before the update.
+pub fn evaluate(table: &Table, programs: &Programs, root: Id, new: &Value, old: Option<&Value>) -> Findings {
+    let (budget, base) = (Budget::new(Budget::REQUEST_MAX), Path::default());
+    let mut evaluation = Evaluation { table, programs, budget, found: Findings::default() };
+    let ratchet = Ratchet { own: old.map(|old| Pair { of: root, old, new }), around: None };
+    // If the budget is used up, an error already says so.
+    let _ = evaluation.value(root, &ValuePath::root(&base), new, old, ratchet);
+    evaluation.found
+}
+
+impl Evaluation<'_> {
+    /// Evaluates the rules of a schema and of all schemas below it.
+    fn value(&mut self, id: Id, place: &ValuePath<'_>, new: &Value, old: Option<&Value>, ratchet: Ratchet<'_>) -> Step {
+        let (table, node) = (self.table, self.table.node(id));
+        if new.is_null() || !node.is(Flags::RULES) {
+            return Ok(());
+        }
+        self.own(id, place, new, old, ratchet)?;
+        match new {
+            Value::Array(items) => {
+                let Some(of) = node.items else { return Ok(()) };
+                let keyed = table.keyed(node, old);
+                for (i, item) in items.iter().enumerate() {
+                    let before = keyed.as_ref().and_then(|keyed| keyed.get(item));
+                    let below = ratchet.below(|_| before.map(|old| Pair { of, old, new: item }));
+                    self.value(of, &place.index(i), item, before, below)?;
+                }
+            }
+            Value::Object(fields) => {
+                for (name, value) in fields {
+                    let place = match table.property(node, name) {
+                        Some(_) => place.field(name),
+                        None => place.key(name),
+                    };
+                    let Some(of) = table.field(node, name) else { continue };
+                    // The object's own standard fields are converted for each evaluation, so they never count as
+                    // unchanged.
+                    let below = match (ratchet.around, name.as_str()) {
+                        (None, "apiVersion" | "kind") => Ratchet::default(),
+                        _ => ratchet.below(|pair| Some(Pair { of, old: pair.old.get(name)?, new: value })),
+                    };
+                    self.value(of, &place, value, old.and_then(|old| old.get(name)), below)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Evaluates the rules of this value only.
+    fn own(&mut self, id: Id, place: &ValuePath<'_>, new: &Value, old: Option<&Value>, ratchet: Ratchet<'_>) -> Step {
+        let (table, rules) = (self.table, self.table.node(id).rules());
+        if rules.is_empty() {
+            return Ok(());
+        }
+        let (ready, kind) = (self.programs.get(table, id), table.node(id).kind.name());
+        for (rule, ready) in rules.iter().zip(&*ready) {
+            let program = match &ready.program {
+                Ok(program) => program,
+                Err(why) => {
+                    self.found.errors.push(Error::invalid(&place.path(), kind, format!("rule compile error: {why}")));
+                    continue;
+                }
+            };
+            if ready.uses_old && old.is_none() && !rule.optional_old {
+                continue;
+            }
+            let variables = Variables::new().with("self", new).with("oldSelf", old);
+            let holds = program.run(&variables, &mut self.budget).map(|value| value.as_bool() == Some(true));
+            let (error, step) = match holds {
+                Ok(true) => continue,
+                Ok(false) => {
+                    let path = if ready.path.is_empty() { place.path() } else { place.path().child(&ready.path) };
+                    let (error, step) = match self.told(rule, ready, &variables) {
+                        Ok(message) => (with_reason(rule, &path, kind, message), Ok(())),
+                        Err(why) => (Error::invalid(&path, kind, why), Err(Spent)),
+                    };
+                    let pair = ratchet.own.or(ratchet.around).filter(|_| !ready.uses_old);
+                    if pair.is_some_and(|pair| table.is_same(pair.of, pair.old, pair.new)) {
+                        self.found.warnings.push(error);
+                        step?;
+                        continue;
+                    }
+                    (error, step)
+                }
+                Err(failure) => {
+                    let (why, step) = refusal(&failure, rule.name());
+                    (Error::invalid(&place.path(), kind, why), step)
+                }
+            };
+            self.found.errors.push(error);
+            step?;
+        }
+        Ok(())
+    }
+
+    /// The error message for a broken rule. Fails if nothing more can be evaluated.
+    fn told<'v>(&mut self, rule: &Rule, ready: &'v Ready, variables: &Variables<'v>) -> Result<String, String> {
+        let evaluated = ready.message.as_ref().map(|message| message.run(variables, &mut self.budget));
+        match evaluated {
+            Some(Ok(value)) => {
+                let message = value.as_str().map(str::trim).unwrap_or_default();
+                if !message.is_empty() && message.len() <= MESSAGE_MAX && !message.contains('\n') {
+                    return Ok(message.to_owned());
+                }
+            }
+            Some(Err(Failure::OutOfBudget)) => {
+                return Err(format!("messageExpression evaluation failed due to {OUT_OF_BUDGET_MESSAGE}"));
+            }
+            Some(Err(Failure::TooCostly)) => {
+                let no_more =
+                    "no further validation rules will be run due to call cost exceeds limit for messageExpression";
+                return Err(format!("{no_more}: {:?}", rule.message_expression));
+            }
+            Some(Err(_)) | None => {}
+        }
+        let failed = || format!("failed rule: {}", rule.expression);
+        Ok(if rule.message.is_empty() { failed() } else { rule.message.to_string() })
+    }
+}
+
+/// The longest message that an expression may produce, in bytes.
+const MESSAGE_MAX: usize = 5 * 1024;
+const OUT_OF_BUDGET: &str =
+    "validation failed due to running out of cost budget, no further validation rules will be run";
+const OUT_OF_BUDGET_MESSAGE: &str = "running out of cost budget, no further validation rules will be run";
+
+/// The message for a rule that could not be evaluated, and whether others are evaluated after it.
+fn refusal(failure: &Failure, rule: &str) -> (String, Step) {
+    match failure {
+        Failure::OutOfBudget => (OUT_OF_BUDGET.to_owned(), Err(Spent)),
+        Failure::TooCostly => {
+            let no_more = "no further validation rules will be run due to call cost exceeds limit for rule";
+            (format!("'{failure}': {no_more}: {rule}"), Err(Spent))
+        }
+        _ if failure.to_string().starts_with("no such overload") => {
+            let what = "call arguments did not match a supported operator, function or macro signature for rule";
+            (format!("'{failure}': {what}: {rule}"), Ok(()))
+        }
+        _ => (format!("{failure} evaluating rule: {rule}"), Ok(())),
+    }
+}
+
+fn with_reason(rule: &Rule, path: &Path, kind: &str, message: String) -> Error {
+    match &*rule.reason {
+        "FieldValueForbidden" => Error::forbidden(path, message),
+        "FieldValueRequired" => Error::required(path, message),
+        "FieldValueDuplicate" => Error::duplicate(path, kind),
+        _ => Error::invalid(path, kind, message),
+    }
+}

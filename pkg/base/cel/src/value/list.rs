@@ -1,0 +1,174 @@
+//! Lists from the data, and lists built by expressions.
+
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+
+use super::data::Identity;
+use super::{Lists, Map, Reader, Value, equal};
+use crate::failure::{Failure, Outcome};
+use crate::run::Meter;
+
+#[derive(Clone, Debug)]
+pub enum List<'a> {
+    Data(&'a [Json], &'a Lists),
+    Made(Arc<Made<'a>>),
+}
+
+/// Items created by an expression, or combined from lists in the data.
+#[derive(Clone, Debug)]
+pub struct Made<'a> {
+    items: Vec<Value<'a>>,
+    /// It has the identity of its first part, if that is a set or a map.
+    identity: Option<&'a Identity>,
+}
+
+impl<'a> List<'a> {
+    pub fn made(items: Vec<Value<'a>>) -> Self {
+        Self::Made(Arc::new(Made { items, identity: None }))
+    }
+
+    /// Whether it has a schema. Then only operations that the schema supports are allowed.
+    pub fn is_declared(&self) -> bool {
+        matches!(self, Self::Data(_, lists) if !matches!(lists.item, Reader::Dyn))
+    }
+
+    pub fn len(&self) -> usize {
+        match self {
+            Self::Data(items, _) => items.len(),
+            Self::Made(made) => made.items.len(),
+        }
+    }
+
+    /// The item at an index; `None` after the end.
+    pub fn get(&self, index: usize) -> Option<Outcome<'a>> {
+        match self {
+            Self::Data(items, lists) => items.get(index).map(|item| lists.item.read(item)),
+            Self::Made(made) => made.items.get(index).cloned().map(Ok),
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Outcome<'a>> + '_ {
+        (0..self.len()).map_while(|index| self.get(index))
+    }
+
+    /// All items, as far as the memory limit allows.
+    pub fn items(&self, meter: &mut Meter) -> Result<Vec<Value<'a>>, Failure> {
+        meter.reserve_items(self.len())?;
+        self.iter().collect()
+    }
+
+    fn identity(&self) -> &'a Identity {
+        match self {
+            Self::Data(_, lists) => &lists.identity,
+            Self::Made(made) => made.identity.unwrap_or(&Identity::Position),
+        }
+    }
+
+    /// Appends an item, in place if nobody else has the list.
+    pub fn push(&mut self, item: Value<'a>, meter: &mut Meter) -> Result<(), Failure> {
+        if let Self::Made(made) = self
+            && let Some(made) = Arc::get_mut(made)
+        {
+            meter.reserve_items(1)?;
+            made.items.push(item);
+            return Ok(());
+        }
+        let identity = Some(self.identity()).filter(|identity| **identity != Identity::Position);
+        let mut items = self.items(meter)?;
+        items.push(item);
+        *self = Self::Made(Arc::new(Made { items, identity }));
+        Ok(())
+    }
+
+    /// Concatenates two lists. A set only gets items that it does not have; in a list with keys, items of the second
+    /// replace those with the same key.
+    pub fn plus(&self, other: &Self, meter: &mut Meter) -> Result<Self, Failure> {
+        let identity = self.identity();
+        if *identity == Identity::Position && other.len() == 0 {
+            return Ok(self.clone());
+        }
+        let (mut items, added) = (self.items(meter)?, other.items(meter)?);
+        if *identity == Identity::Position {
+            items.extend(added);
+            return Ok(Self::made(items));
+        }
+        for item in added {
+            match find(&items, &item, identity, meter)? {
+                Some(place) if *identity != Identity::Value => items[place] = item,
+                Some(_) => {}
+                None => items.push(item),
+            }
+        }
+        Ok(Self::Made(Arc::new(Made { items, identity: Some(identity) })))
+    }
+
+    /// Whether both have the same items. The order does not matter for sets and lists with keys.
+    pub fn equals(&self, other: &Self, meter: &mut Meter) -> Result<bool, Failure> {
+        if self.len() != other.len() {
+            return Ok(false);
+        }
+        let identity = self.identity();
+        if *identity != Identity::Position {
+            let items = self.items(meter)?;
+            for item in other.iter() {
+                let item = item?;
+                let Some(place) = find(&items, &item, identity, meter)? else { return Ok(false) };
+                if !equal(&items[place], &item, meter)? {
+                    return Ok(false);
+                }
+            }
+            return Ok(true);
+        }
+        for (left, right) in self.iter().zip(other.iter()) {
+            if !equal(&left?, &right?, meter)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    pub fn contains(&self, wanted: &Value<'a>, meter: &mut Meter) -> Result<bool, Failure> {
+        for item in self.iter() {
+            if equal(&item?, wanted, meter)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The index of the item with the same identity.
+fn find<'a>(
+    items: &[Value<'a>],
+    wanted: &Value<'a>,
+    identity: &Identity,
+    meter: &mut Meter,
+) -> Result<Option<usize>, Failure> {
+    for (place, item) in items.iter().enumerate() {
+        let same = match identity {
+            Identity::Position | Identity::Value => equal(item, wanted, meter)?,
+            Identity::Keys(keys) => has_same_keys(item, wanted, keys, meter)?,
+        };
+        if same {
+            return Ok(Some(place));
+        }
+    }
+    Ok(None)
+}
+
+fn has_same_keys<'a>(
+    first: &Value<'a>,
+    second: &Value<'a>,
+    keys: &[String],
+    meter: &mut Meter,
+) -> Result<bool, Failure> {
+    let (Value::Map(first), Value::Map(second)) = (first, second) else { return Ok(false) };
+    let property = |map: &Map<'a>, key: &str| map.property(key).map(|found| found.unwrap_or(Value::Null));
+    for key in keys {
+        if !equal(&property(first, key)?, &property(second, key)?, meter)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

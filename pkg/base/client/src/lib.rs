@@ -1,0 +1,42 @@
+//! The clients of API servers: creating a [`Client`], shared caches fed by list and watch, work queues, Events and
+//! leader election.
+//!
+//! It must not know how the server works, nor what any kind means. Start reading at [`informer`], then [`reflector`].
+//!
+//! A control loop in five lines:
+//! ```ignore
+//! let informers = client::Informers::new(client.clone(), shutdown.clone());
+//! let pods = informers.get::<SlimPod>(Scope::all());       // one list and watch per process, however many use it
+//! let mut changes = pods.subscribe();                       // the current contents, then every change
+//! pods.synced().await;                                      // the store now holds a complete list
+//! while let Some(change) = changes.next().await { queue.add(change.key); }
+//! ```
+
+pub mod balanced;
+mod cached;
+mod connect;
+pub mod election;
+pub mod informer;
+mod metrics;
+pub mod queue;
+pub mod raw;
+pub mod recorder;
+pub mod reflector;
+pub mod refusals;
+mod repeats;
+mod saved;
+mod servers;
+mod shared;
+mod store;
+
+pub use balanced::Balanced;
+pub use cached::{Cached, ObjectKey, Scope, Source, null_as_empty, percent_encode};
+pub use connect::{Error, authority, from_kubeconfig, from_kubeconfig_with_agent, in_process};
+pub use informer::{Informer, Informers};
+pub use kube::Client;
+pub use queue::WorkQueue;
+pub use recorder::{EventType, ObjectReference, Recorder};
+pub use repeats::should_log;
+pub use servers::Servers;
+pub use shared::Shared;
+pub use store::{Change, Handler, Index, Store, Subscription};

@@ -1,0 +1,183 @@
+//! Reads metrics from the three metrics APIs. Whoever serves them is the same to us.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use apimachinery::quantity::Quantity;
+use client::{Client, raw};
+use jiff::Timestamp;
+use k8s_openapi::api::autoscaling::v2::CrossVersionObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::replicas::{Sample, Samples};
+use crate::skeleton::message;
+
+/// The window of custom metrics that name none.
+const WINDOW: Duration = Duration::from_secs(60);
+
+#[derive(Deserialize)]
+struct List<T> {
+    #[serde(default = "Vec::new")]
+    items: Vec<T>,
+}
+
+#[derive(Deserialize)]
+struct PodMetrics {
+    metadata: Name,
+    timestamp: Timestamp,
+    #[serde(default)]
+    window: String,
+    #[serde(default)]
+    containers: Vec<ContainerMetrics>,
+}
+
+#[derive(Default, Deserialize)]
+struct Name {
+    #[serde(default)]
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct ContainerMetrics {
+    name: String,
+    #[serde(default)]
+    usage: HashMap<String, String>,
+}
+
+/// A value of a custom or an external metric.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct MetricValue {
+    #[serde(default)]
+    described_object: Name,
+    value: String,
+    timestamp: Timestamp,
+    window_seconds: Option<u64>,
+}
+
+async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, String> {
+    let text = raw::get(client, path).await.map_err(|error| message(&error))?;
+    let list: List<T> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    Ok(list.items)
+}
+
+fn milli(text: &str) -> Option<i64> {
+    Quantity::parse(text).ok().map(|quantity| quantity.milli_value())
+}
+
+/// Escapes a selector for a query.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::new();
+    client::percent_encode(text, &mut escaped);
+    escaped
+}
+
+fn selector_text(selector: Option<&LabelSelector>) -> Result<String, String> {
+    let Some(selector) = selector else { return Ok(String::new()) };
+    let value = serde_json::to_value(selector).map_err(|error| error.to_string())?;
+    apimachinery::labels::LabelSelector::from_value(Some(&value))
+        .map(|s| s.to_string())
+        .map_err(|error| error.to_string())
+}
+
+/// The usage of a resource by pods, or by one container of each.
+pub async fn of_resource(
+    client: &Client,
+    namespace: &str,
+    selector: &str,
+    resource: &str,
+    container: Option<&str>,
+) -> Result<Samples, String> {
+    let path = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods?labelSelector={}", escaped(selector));
+    let pods: Vec<PodMetrics> = read(client, &path).await.map_err(|error| {
+        format!(
+            "unable to get metrics for resource {resource}: unable to fetch metrics from resource metrics API: {error}"
+        )
+    })?;
+    if pods.is_empty() {
+        return Err(format!(
+            "unable to get metrics for resource {resource}: no metrics returned from resource metrics API"
+        ));
+    }
+    let sample = |pod: PodMetrics| {
+        let chosen = pod.containers.iter().filter(|own| container.is_none_or(|name| own.name == name));
+        // A pod with a container that lacks the metric counts as one without.
+        let values: Option<Vec<i64>> = chosen.map(|own| milli(own.usage.get(resource)?)).collect();
+        let values = values.filter(|values| !values.is_empty())?;
+        let window = apimachinery::duration::parse_go_duration(&pod.window).and_then(|nanos| u64::try_from(nanos).ok());
+        let window = window.map_or(WINDOW, Duration::from_nanos);
+        Some((pod.metadata.name, Sample { value: values.iter().sum(), at: pod.timestamp, window }))
+    };
+    Ok(pods.into_iter().filter_map(sample).collect())
+}
+
+/// A custom metric of each pod.
+pub async fn of_pods(
+    client: &Client,
+    namespace: &str,
+    selector: &str,
+    metric: &str,
+    metric_selector: Option<&LabelSelector>,
+) -> Result<Samples, String> {
+    let path = format!(
+        "/apis/custom.metrics.k8s.io/v1beta2/namespaces/{namespace}/pods/*/{metric}?labelSelector={}&metricLabelSelector={}",
+        escaped(selector),
+        escaped(&selector_text(metric_selector)?)
+    );
+    let values: Vec<MetricValue> = read(client, &path).await.map_err(|error| {
+        format!("unable to get metric {metric}: unable to fetch metrics from custom metrics API: {error}")
+    })?;
+    let sample = |one: MetricValue| {
+        let window = one.window_seconds.map_or(WINDOW, Duration::from_secs);
+        Some((one.described_object.name, Sample { value: milli(&one.value)?, at: one.timestamp, window }))
+    };
+    Ok(values.into_iter().filter_map(sample).collect())
+}
+
+/// A custom metric of one object. `resource` is its plural, with its group after a dot.
+pub async fn of_object(
+    client: &Client,
+    namespace: &str,
+    object: &CrossVersionObjectReference,
+    resource: &str,
+    metric: &str,
+    metric_selector: Option<&LabelSelector>,
+) -> Result<i64, String> {
+    let place = match object.kind.as_str() {
+        "Namespace" => format!("namespaces/{}/metrics", object.name),
+        _ => format!("namespaces/{namespace}/{resource}/{}", object.name),
+    };
+    let path = format!(
+        "/apis/custom.metrics.k8s.io/v1beta2/{place}/{metric}?metricLabelSelector={}",
+        escaped(&selector_text(metric_selector)?)
+    );
+    let values: Vec<MetricValue> = read(client, &path).await.map_err(|error| {
+        let (kind, name) = (&object.kind, &object.name);
+        format!("unable to get metric {metric}: {kind} on {namespace} {name}/unable to fetch metrics from custom metrics API: {error}")
+    })?;
+    values.first().and_then(|one| milli(&one.value)).ok_or_else(|| format!("no value of {metric} was returned"))
+}
+
+/// The sum of an external metric.
+pub async fn of_elsewhere(
+    client: &Client,
+    namespace: &str,
+    metric: &str,
+    metric_selector: Option<&LabelSelector>,
+) -> Result<i64, String> {
+    let path = format!(
+        "/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{metric}?labelSelector={}",
+        escaped(&selector_text(metric_selector)?)
+    );
+    let values: Vec<MetricValue> = read(client, &path).await.map_err(|error| {
+        format!("unable to get external metric {namespace}/{metric}: unable to fetch metrics from external metrics API: {error}")
+    })?;
+    if values.is_empty() {
+        return Err(format!(
+            "unable to get external metric {namespace}/{metric}: no metrics returned from external metrics API"
+        ));
+    }
+    Ok(values.iter().filter_map(|one| milli(&one.value)).sum())
+}

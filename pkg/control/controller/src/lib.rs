@@ -1,0 +1,283 @@
+//! The controllers: one loop per kind that brings the actual state in line with the desired state.
+//!
+//! They use the API only through `client`, and know nothing of storage, the API server or each other. All have the same
+//! structure (see [`skeleton`]): informers feed keys into a work queue, `sync(key)` reads caches, a pure function
+//! plans, and a thin async part applies the plan. Start reading at [`skeleton`], then [`replicaset`].
+
+mod autoscaling;
+mod bootstrap;
+mod certificates;
+mod cluster_roles;
+mod cronjob;
+mod daemonset;
+mod deployment;
+mod discovery;
+mod disruption;
+mod dynamic_resources;
+mod endpoint;
+mod expectations;
+#[cfg(test)]
+mod fake;
+mod garbage;
+mod history;
+mod job;
+mod legacy_token;
+mod load_balancer;
+mod migration;
+mod namespace;
+mod node;
+mod owner;
+mod pod;
+mod pod_gc;
+mod policy_types;
+mod protection;
+mod quota;
+mod replicaset;
+mod root_ca;
+mod scaled;
+mod service_account;
+mod service_account_token;
+mod service_cidr;
+mod skeleton;
+mod statefulset;
+mod status;
+mod template;
+mod ttl_after_finished;
+mod volume;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::election::{Election, Timings};
+use client::{Client, Informers, Recorder};
+use component_base::Shutdown;
+use component_base::clock::Clock;
+use component_base::task::supervise;
+use families::PerFamily;
+use futures::future::BoxFuture;
+use ipnet::IpNet;
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::ReplicationController;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+pub use certificates::identity::secret_name as node_identity_secret;
+pub use certificates::sign::Signers;
+pub use load_balancer::{HostPort, LoadBalancerSettings};
+pub use node::silence::{NODE_GRACE, NODE_GRACE_MIN};
+pub use quota::QuotaUsage;
+pub use service_account_token::{SecretToken, TokenSigner};
+pub use skeleton::{ClientFor, Error};
+pub use volume::local::LocalStorage;
+
+use skeleton::Context;
+
+/// The Lease held by the process that runs the controllers.
+const LEASE: &str = "kube-controller-manager";
+
+/// Configuration of the controllers.
+#[derive(Clone)]
+pub struct Config {
+    /// Acts as `system:kube-controller-manager`: fills all caches and holds the lease.
+    pub client: Client,
+    /// Creates the client of one controller, given the name of its ServiceAccount in `kube-system`, e.g.
+    /// `deployment-controller`. `None` lets all controllers use `client`.
+    pub client_for: Option<ClientFor>,
+    /// Caches shared with other loops of the process; `None` creates separate ones.
+    pub informers: Option<Informers>,
+    /// The ranges from which nodes get their pod addresses, e.g. `10.42.0.0/16`. `None` leaves that to others.
+    pub cluster_cidr: Option<PerFamily<IpNet>>,
+    /// Must differ between processes, e.g. `<host>_<uuid>`.
+    pub identity: String,
+    /// The certificates that pods use to verify the API server.
+    pub root_ca_pem: String,
+    pub timings: Timings,
+    /// How long a node may be silent before it is NotReady.
+    pub node_grace: Duration,
+    /// How objects count against quotas; if missing, only admission updates the status of quotas.
+    pub quota_usage: Option<Arc<dyn QuotaUsage>>,
+    /// Signs certificates; if missing, requests wait for another signer.
+    pub signers: Option<Signers>,
+    /// Whether the default StorageClass is ours, and where its volumes are.
+    pub local_storage: LocalStorage,
+    /// What Services of type LoadBalancer get. `None` leaves them to another controller.
+    pub load_balancer: Option<LoadBalancerSettings>,
+    /// Signs the tokens stored in Secrets; if missing, these wait for another controller. It is passed in because the
+    /// API issues no tokens without an expiry, and so the signing key stays with the server. Controllers in a separate
+    /// process do not fill such Secrets.
+    pub token_signer: Option<TokenSigner>,
+    /// Tells how old objects are, and when something is due.
+    pub clock: Arc<dyn Clock>,
+    /// Changes when somebody sets the clock. Then everything that waits for a time is looked at again.
+    pub jumps: watch::Receiver<()>,
+}
+
+/// Runs all controllers whenever this process holds the lease, until `shutdown`.
+pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
+    let election = Election::new(LEASE, &config.identity, config.timings);
+    let config = Arc::new(config);
+    client::election::run(config.client.clone(), election, shutdown, |term| {
+        let config = config.clone();
+        async move {
+            let tasks = start(&config, &term);
+            futures::future::join_all(tasks).await;
+        }
+    })
+    .await;
+    Ok(())
+}
+
+/// Starts every controller; they stop with `term`.
+fn start(config: &Arc<Config>, term: &Shutdown) -> Vec<JoinHandle<()>> {
+    let informers = config.informers.clone().unwrap_or_else(|| Informers::new(config.client.clone(), term.clone()));
+    let start = |Controller { identity, name, run }| {
+        let make = config.client_for.as_ref().zip(identity);
+        let client = make.map_or_else(|| config.client.clone(), |(make, identity)| make(identity));
+        let recorder = Recorder::new(client.clone(), name, "", term);
+        let context = Context {
+            client,
+            informers: informers.clone(),
+            recorder,
+            clock: config.clock.clone(),
+            jumps: config.jumps.clone(),
+            shutdown: term.clone(),
+        };
+        supervise(name, term, move || run(context.clone()))
+    };
+    all(config).into_iter().map(start).collect()
+}
+
+/// The names of the controllers that this configuration starts, with the ServiceAccounts that they act as.
+pub fn names(config: &Config) -> Vec<(&'static str, Option<&'static str>)> {
+    all(config).iter().map(|controller| (controller.name, controller.identity)).collect()
+}
+
+struct Controller {
+    /// The ServiceAccount that it acts as. Without one, it uses the client of the whole process.
+    identity: Option<&'static str>,
+    /// The source of its Events.
+    name: &'static str,
+    run: Box<dyn Fn(Context) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>,
+}
+
+impl Controller {
+    fn new<F, Fut>(identity: impl Into<Option<&'static str>>, name: &'static str, run: F) -> Self
+    where
+        F: Fn(Context) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), Error>> + Send + 'static,
+    {
+        Self { identity: identity.into(), name, run: Box::new(move |context| Box::pin(run(context))) }
+    }
+}
+
+fn all(config: &Config) -> Vec<Controller> {
+    let mut all = vec![
+        Controller::new("deployment-controller", "deployment-controller", deployment::run),
+        Controller::new("replicaset-controller", "replicaset-controller", replicaset::run::<ReplicaSet>),
+        Controller::new("replication-controller", "replication-controller", replicaset::run::<ReplicationController>),
+        Controller::new("statefulset-controller", "statefulset-controller", statefulset::run),
+        Controller::new("daemon-set-controller", "daemonset-controller", daemonset::run),
+        Controller::new("job-controller", "job-controller", job::run),
+        Controller::new("cronjob-controller", "cronjob-controller", cronjob::run),
+        Controller::new("ttl-after-finished-controller", "ttl-after-finished-controller", ttl_after_finished::run),
+        Controller::new("horizontal-pod-autoscaler", "horizontal-pod-autoscaler", autoscaling::run),
+        Controller::new("pod-garbage-collector", "pod-garbage-collector", pod_gc::run),
+        Controller::new("disruption-controller", "controllermanager", disruption::run),
+        Controller::new("clusterrole-aggregation-controller", "clusterrole-aggregation-controller", cluster_roles::run),
+        Controller::new("persistent-volume-binder", "persistentvolume-controller", volume::binder::run),
+        Controller::new("attachdetach-controller", "attachdetach-controller", volume::attach::run),
+        Controller::new("ephemeral-volume-controller", "ephemeral_volume", volume::ephemeral::run),
+        Controller::new("expand-controller", "volume_expand", volume::expand::run),
+        Controller::new("pvc-protection-controller", "pvc-protection-controller", protection::claims),
+        Controller::new("pv-protection-controller", "pv-protection-controller", protection::volumes),
+        Controller::new(
+            "volumeattributesclass-protection-controller",
+            "volumeattributesclass-protection-controller",
+            protection::classes::run,
+        ),
+        Controller::new("endpointslice-controller", "endpoint-slice-controller", endpoint::slices::run),
+        Controller::new("endpoint-controller", "endpoint-controller", endpoint::endpoints::run),
+        Controller::new(
+            "endpointslicemirroring-controller",
+            "endpointslicemirroring-controller",
+            endpoint::mirroring::run,
+        ),
+        Controller::new("namespace-controller", "namespace-controller", namespace::run),
+        Controller::new("generic-garbage-collector", "garbage-collector-controller", garbage::run),
+        Controller::new(
+            "certificate-controller",
+            "certificatesigningrequest-cleaner-controller",
+            certificates::clean::run,
+        ),
+        Controller::new(
+            "podcertificaterequestcleaner",
+            "podcertificaterequest-cleaner-controller",
+            certificates::clean_pods::run,
+        ),
+        Controller::new("resource-claim-controller", "resource_claim", dynamic_resources::claims::run),
+        Controller::new(
+            "device-taint-eviction-controller",
+            dynamic_resources::eviction::NAME,
+            dynamic_resources::eviction::run,
+        ),
+        Controller::new("legacy-service-account-token-cleaner", legacy_token::NAME, legacy_token::run),
+        Controller::new("ttl-controller", "ttl-controller", node::ttl::run),
+        Controller::new("token-cleaner", "token-cleaner-controller", bootstrap::run),
+        Controller::new("service-account-controller", "service-account-controller", service_account::run),
+        Controller::new("service-cidrs-controller", "service-cidrs-controller", service_cidr::run),
+        Controller::new(
+            "validatingadmissionpolicy-status-controller",
+            "validatingadmissionpolicy-status",
+            policy_types::run,
+        ),
+        Controller::new("storage-version-migrator-controller", "storage-version-migrator-controller", migration::run),
+        Controller::new(certificates::publish::NAME, certificates::publish::NAME, {
+            let pem = config.root_ca_pem.clone();
+            move |context| certificates::publish::run(context, pem.clone())
+        }),
+        Controller::new("root-ca-cert-publisher", "root-ca-cert-publisher", {
+            let pem = config.root_ca_pem.clone();
+            move |context| root_ca::run(context, pem.clone())
+        }),
+        Controller::new("node-controller", "node-controller", {
+            let grace = config.node_grace;
+            move |context| node::lifecycle::run(context, grace)
+        }),
+        Controller::new("node-controller", "taint-eviction-controller", node::eviction::run),
+    ];
+    if let Some(signers) = config.signers.clone() {
+        let (identity, reserved) = ("certificate-controller", signers.reserved.clone());
+        all.push(Controller::new(identity, "certificate-controller", move |context| {
+            certificates::sign::run(context, signers.clone())
+        }));
+        all.push(Controller::new(identity, "certificatesigningrequest-approving-controller", move |context| {
+            certificates::approve::run(context, reserved.clone())
+        }));
+        all.push(Controller::new(identity, "node-identity-controller", certificates::identity::run));
+    }
+    if let Some(sign) = config.token_signer.clone() {
+        let pem = config.root_ca_pem.clone();
+        // As upstream, it has no ServiceAccount: it would depend on itself for the token.
+        all.push(Controller::new(None, "tokens-controller", move |context| {
+            service_account_token::run(context, pem.clone(), sign.clone())
+        }));
+    }
+    let storage = config.local_storage.clone();
+    all.push(Controller::new("local-path-provisioner", volume::local::NAME, move |context| {
+        volume::local::run(context, storage.clone())
+    }));
+    if let Some(usage) = config.quota_usage.clone() {
+        let run = move |context| quota::run(context, usage.clone());
+        all.push(Controller::new("resourcequota-controller", "resourcequota-controller", run));
+    }
+    if let Some(settings) = config.load_balancer.clone() {
+        all.push(Controller::new("service-controller", load_balancer::NAME, move |context| {
+            load_balancer::run(context, settings.clone())
+        }));
+    }
+    if let Some(cidr) = config.cluster_cidr {
+        all.push(Controller::new("node-controller", "cidrAllocator", move |context| node::ipam::run(context, cidr)));
+    }
+    all
+}

@@ -1,0 +1,10 @@
+//! Nodes: their health, evictions, pod address ranges, and the time for which kubelets cache objects.
+
+pub mod eviction;
+pub mod ipam;
+pub mod lifecycle;
+mod plan;
+pub mod silence;
+pub mod ttl;
+
+pub(crate) use plan::is_ready;

@@ -1,0 +1,266 @@
+//! Extenders: programs that take part in decisions over HTTP, as in upstream. They filter and score nodes, choose victims
+//! of preemption, and bind pods.
+//!
+//! The scheduler waits for their answers before the next decision, as that would be based on this one.
+
+mod http;
+mod objects;
+mod wire;
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use http::Connection;
+pub use objects::Objects;
+use serde_json::{Value, json};
+use wire::{field, items, texts};
+
+use crate::cluster::{Cluster, NodeIndex};
+use crate::configuration::Extender;
+use crate::framework::{Reason, SCORE_MAX};
+use crate::preemption::Candidate;
+use crate::types::Pod;
+
+/// The highest score that an extender gives.
+const EXTENDER_SCORE_MAX: i64 = 10;
+
+struct Connected {
+    settings: Extender,
+    connection: Connection,
+}
+
+/// All extenders, in the order of the configuration. Cheap to clone.
+#[derive(Clone)]
+pub struct Extenders {
+    all: Arc<Vec<Connected>>,
+    objects: Objects,
+}
+
+/// The outcome of filtering.
+pub struct Filtered {
+    pub feasible: Vec<NodeIndex>,
+    /// The reasons against the other nodes.
+    pub refused: Vec<(NodeIndex, Reason)>,
+}
+
+fn name_of(cluster: &Cluster, index: NodeIndex) -> &str {
+    cluster.node(index).map_or("", |info| &info.name)
+}
+
+impl Extenders {
+    pub fn new(settings: &[Extender], objects: Objects) -> Self {
+        let connect =
+            |settings: &Extender| Connected { connection: Connection::new(&settings.tls), settings: settings.clone() };
+        Self { all: Arc::new(settings.iter().map(connect).collect()), objects }
+    }
+
+    /// The extenders that answer a question about this pod.
+    fn asked(&self, pod: &Pod, verb: impl Fn(&Extender) -> &str) -> impl Iterator<Item = &Connected> {
+        self.all.iter().filter(move |one| !verb(&one.settings).is_empty() && one.settings.is_concerned_with(pod))
+    }
+
+    /// Whether an extender takes part in choosing the pod's node.
+    pub fn choose_for(&self, pod: &Pod) -> bool {
+        self.asked(pod, |one| &one.filter_verb).chain(self.asked(pod, |one| &one.prioritize_verb)).next().is_some()
+    }
+
+    /// Asks one extender after the other for the nodes that fit.
+    pub async fn filter(&self, pod: &Pod, feasible: &[NodeIndex], cluster: &Cluster) -> Result<Filtered, String> {
+        let mut filtered = Filtered { feasible: feasible.to_vec(), refused: Vec::new() };
+        for one in self.asked(pod, |one| &one.filter_verb) {
+            if filtered.feasible.is_empty() {
+                break;
+            }
+            let answer = match one
+                .ask_about_nodes(&one.settings.filter_verb, pod, &filtered.feasible, cluster, &self.objects)
+                .await
+            {
+                Ok(answer) => one.read_filtered(&answer, &filtered.feasible, cluster),
+                Err(error) => Err(error),
+            };
+            match answer {
+                Ok(mut answer) => {
+                    filtered.feasible = answer.feasible;
+                    filtered.refused.append(&mut answer.refused);
+                }
+                Err(error) => one.pass_over(error)?,
+            }
+        }
+        Ok(filtered)
+    }
+
+    /// Asks all extenders for their scores, and returns the weighted sum for each node. Failures do not matter.
+    pub async fn prioritize(&self, pod: &Pod, feasible: &[NodeIndex], cluster: &Cluster) -> Vec<i64> {
+        let mut questions = Vec::new();
+        for one in self.asked(pod, |one| &one.prioritize_verb) {
+            questions.push(async move {
+                let verb = &one.settings.prioritize_verb;
+                (one, one.ask_about_nodes(verb, pod, feasible, cluster, &self.objects).await)
+            });
+        }
+        let mut totals = vec![0_i64; feasible.len()];
+        for (one, answer) in join_all(questions).await {
+            let answer = answer.unwrap_or_else(|error| {
+                tracing::warn!(error, "an extender did not score nodes");
+                Value::Null
+            });
+            for host in items(&answer) {
+                let name = field(host, "Host").as_str().unwrap_or_default();
+                let score = field(host, "Score").as_i64().unwrap_or(0);
+                let Some(position) = feasible.iter().position(|index| name_of(cluster, *index) == name) else {
+                    continue;
+                };
+                let weighted = score.saturating_mul(one.settings.weight).saturating_mul(SCORE_MAX / EXTENDER_SCORE_MAX);
+                totals[position] = totals[position].saturating_add(weighted);
+            }
+        }
+        totals
+    }
+
+    /// Asks one extender after the other which victims it accepts.
+    pub async fn preempt(
+        &self,
+        pod: &Pod,
+        mut candidates: Vec<Candidate>,
+        cluster: &Cluster,
+    ) -> Result<Vec<Candidate>, String> {
+        for one in self.asked(pod, |one| &one.preempt_verb) {
+            if candidates.is_empty() {
+                break;
+            }
+            let answer = match one.ask_about_victims(pod, &candidates, cluster, &self.objects).await {
+                Ok(answer) => one.read_victims(&answer, cluster),
+                Err(error) => Err(error),
+            };
+            match answer {
+                Ok(accepted) => candidates = accepted,
+                Err(error) => one.pass_over(error)?,
+            }
+        }
+        Ok(candidates)
+    }
+
+    /// Lets an extender bind the pod. `None` if none does that, or if it failed and can be ignored.
+    pub async fn bind(&self, pod: &Pod, node: &str) -> Option<Result<(), String>> {
+        let one = self.asked(pod, |one| &one.bind_verb).next()?;
+        let meta = &pod.metadata;
+        let question =
+            json!({ "PodName": meta.name, "PodNamespace": meta.namespace, "PodUID": meta.uid, "Node": node });
+        let answer = one.connection.ask(&one.settings, &one.settings.bind_verb, &question).await;
+        match answer.and_then(|answer| wire::failure(&answer)) {
+            Ok(()) => Some(Ok(())),
+            Err(error) => one.pass_over(error).err().map(Err),
+        }
+    }
+}
+
+impl Extender {
+    /// Whether the pod requests a resource of the extender, or that does not matter.
+    fn is_concerned_with(&self, pod: &Pod) -> bool {
+        let containers = || pod.spec.containers.iter().chain(&pod.spec.init_containers);
+        self.managed_resources.is_empty()
+            || self.managed_resources.iter().any(|name| containers().any(|c| c.resources.requests.contains_key(name)))
+    }
+}
+
+impl Connected {
+    /// Fails unless the extender can be ignored.
+    fn pass_over(&self, error: String) -> Result<(), String> {
+        if !self.settings.is_ignorable {
+            return Err(error);
+        }
+        tracing::warn!(error, "ignored an extender");
+        Ok(())
+    }
+
+    async fn ask_about_nodes(
+        &self,
+        verb: &str,
+        pod: &Pod,
+        nodes: &[NodeIndex],
+        cluster: &Cluster,
+        objects: &Objects,
+    ) -> Result<Value, String> {
+        let pod = objects.pod(pod).await?;
+        let names: Vec<&str> = nodes.iter().map(|index| name_of(cluster, *index)).collect();
+        let question = match self.settings.is_node_cache_capable {
+            true => wire::ExtenderArgs { pod: &pod, nodes: None, node_names: Some(names) },
+            false => wire::ExtenderArgs { pod: &pod, nodes: Some(objects.nodes(&names)), node_names: None },
+        };
+        self.connection.ask(&self.settings, verb, &question).await
+    }
+
+    fn read_filtered(&self, answer: &Value, asked: &[NodeIndex], cluster: &Cluster) -> Result<Filtered, String> {
+        wire::failure(answer)?;
+        let names: Vec<&str> = match field(answer, "NodeNames") {
+            Value::Array(_) if self.settings.is_node_cache_capable => texts(field(answer, "NodeNames")),
+            _ => {
+                let nodes = items(field(field(answer, "Nodes"), "items")).iter();
+                nodes.filter_map(|node| node["metadata"]["name"].as_str()).collect()
+            }
+        };
+        let find = |name: &str| asked.iter().copied().find(|index| name_of(cluster, *index) == name);
+        let known = |name: &&str| {
+            let url = &self.settings.url;
+            find(name)
+                .ok_or_else(|| format!("extender {url:?} returned the node {name:?}, which was not in the question"))
+        };
+        let feasible = names.iter().map(known).collect::<Result<Vec<_>, _>>()?;
+        let mut refused: Vec<(NodeIndex, Reason)> = Vec::new();
+        for (name, text) in wire::map(field(answer, "FailedAndUnresolvableNodes")) {
+            refused.extend(find(name).map(|index| (index, Reason::unresolvable(text.to_owned()))));
+        }
+        for (name, text) in wire::map(field(answer, "FailedNodes")) {
+            let index = find(name).filter(|index| !refused.iter().any(|(known, _)| known == index));
+            refused.extend(index.map(|index| (index, Reason::new(text.to_owned()))));
+        }
+        Ok(Filtered { feasible, refused })
+    }
+
+    async fn ask_about_victims(
+        &self,
+        pod: &Pod,
+        candidates: &[Candidate],
+        cluster: &Cluster,
+        objects: &Objects,
+    ) -> Result<Value, String> {
+        let pod = objects.pod(pod).await?;
+        let mut victims = serde_json::Map::new();
+        for candidate in candidates {
+            let pods = match self.settings.is_node_cache_capable {
+                true => candidate.victims.iter().map(|victim| json!({ "UID": victim.metadata.uid })).collect(),
+                false => objects.pods(&candidate.victims).await?,
+            };
+            let one = json!({ "Pods": Value::Array(pods), "NumPDBViolations": candidate.violations });
+            victims.insert(name_of(cluster, candidate.node).to_owned(), one);
+        }
+        let question = match self.settings.is_node_cache_capable {
+            true => wire::ExtenderPreemptionArgs { pod: &pod, victims: None, meta_victims: Some(victims) },
+            false => wire::ExtenderPreemptionArgs { pod: &pod, victims: Some(victims), meta_victims: None },
+        };
+        self.connection.ask(&self.settings, &self.settings.preempt_verb, &question).await
+    }
+
+    fn read_victims(&self, answer: &Value, cluster: &Cluster) -> Result<Vec<Candidate>, String> {
+        let mut candidates = Vec::new();
+        for (name, victims) in field(answer, "NodeNameToMetaVictims").as_object().into_iter().flatten() {
+            let (node, info) = cluster.node_named(name).ok_or_else(|| format!("there is no node {name:?}"))?;
+            let find = |victim: &Value| {
+                let uid = field(victim, "UID").as_str().unwrap_or_default();
+                let found = info.pods.iter().find(|pod| pod.metadata.uid == uid).cloned();
+                found.ok_or_else(|| format!("the pod with UID {uid:?} is not on node {name:?}"))
+            };
+            let pods = items(field(victims, "Pods")).iter().map(find).collect::<Result<Vec<_>, _>>()?;
+            if pods.is_empty() {
+                self.pass_over(format!("expected at least one victim pod on node {name:?}"))?;
+                continue;
+            }
+            let violations = field(victims, "NumPDBViolations").as_u64().and_then(|count| usize::try_from(count).ok());
+            candidates.push(Candidate::new(node, pods, violations.unwrap_or(0)));
+        }
+        Ok(candidates)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,138 @@
+//! The claims of a pod, and the state of claims that have devices.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apimachinery::node_selector::NodeSelector;
+use client::ObjectKey;
+use jiff::Timestamp;
+use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use super::Known;
+use crate::types::{Node, Pod};
+
+/// The state of devices that must be prepared before a pod is bound.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Readiness {
+    Ready,
+    Waiting,
+    /// The devices will not become ready.
+    Failed(String),
+}
+
+/// Claims that a pod can use, by whether they have devices.
+#[derive(Default)]
+pub struct Claims {
+    pub allocated: Vec<Arc<ResourceClaim>>,
+    pub open: Vec<Arc<ResourceClaim>>,
+}
+
+pub fn allocation(claim: &ResourceClaim) -> Option<&AllocationResult> {
+    claim.status.as_ref()?.allocation.as_ref()
+}
+
+pub fn uid(claim: &ResourceClaim) -> &str {
+    claim.metadata.uid.as_deref().unwrap_or_default()
+}
+
+/// The UIDs of the pods that use a claim.
+pub fn users(claim: &ResourceClaim) -> impl Iterator<Item = &str> {
+    let users = claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten());
+    users.map(|user| user.uid.as_str())
+}
+
+pub fn is_owned_by(claim: &ResourceClaim, pod: &Pod) -> bool {
+    let mut owners = claim.metadata.owner_references.iter().flatten();
+    owners.any(|owner| owner.controller == Some(true) && owner.uid == pod.metadata.uid)
+}
+
+/// The nodes on which the devices of a claim can be used; `None` for all nodes.
+pub fn nodes(allocation: &AllocationResult) -> Option<NodeSelector> {
+    allocation.node_selector.as_ref().map(component_helpers::scheduling::node_selector)
+}
+
+pub fn is_usable_on(nodes: Option<&NodeSelector>, node: &Node) -> bool {
+    nodes.is_none_or(|nodes| node.is_in(nodes))
+}
+
+/// Whether the conditions hold that the drivers set before devices can be used.
+pub fn readiness(claim: &ResourceClaim) -> Readiness {
+    let results = allocation(claim).and_then(|allocation| allocation.devices.as_ref()?.results.as_ref());
+    let mut all = Readiness::Ready;
+    for result in results.into_iter().flatten() {
+        let wanted = result.binding_conditions.as_deref().unwrap_or_default();
+        if wanted.is_empty() {
+            continue;
+        }
+        let conditions = conditions(claim, result);
+        let holding = |kind: &String| conditions.iter().find(|c| c.type_ == *kind && c.status == "True");
+        if let Some(failure) = result.binding_failure_conditions.iter().flatten().find_map(holding) {
+            let name = claim.metadata.name.as_deref().unwrap_or_default();
+            let Condition { reason, message, .. } = failure;
+            return Readiness::Failed(format!("claim {name} binding failed: reason={reason}, message={message:?}"));
+        }
+        if !wanted.iter().all(|kind| holding(kind).is_some()) {
+            all = Readiness::Waiting;
+        }
+    }
+    all
+}
+
+/// Whether the devices of a claim have failed, or did not become ready in this time.
+pub fn is_lost(claim: &ResourceClaim, timeout: Duration) -> bool {
+    match readiness(claim) {
+        Readiness::Ready => false,
+        Readiness::Failed(_) => true,
+        Readiness::Waiting => {
+            let since = allocation(claim).and_then(|allocation| allocation.allocation_timestamp.as_ref());
+            since.is_some_and(|since| Timestamp::now().duration_since(since.0).unsigned_abs() > timeout)
+        }
+    }
+}
+
+/// The conditions that the driver reports for an allocated device.
+fn conditions<'a>(claim: &'a ResourceClaim, result: &DeviceRequestAllocationResult) -> &'a [Condition] {
+    let mut devices = claim.status.iter().flat_map(|status| status.devices.iter().flatten());
+    let device = devices.find(|device| {
+        (&device.driver, &device.pool, &device.device, &device.share_id)
+            == (&result.driver, &result.pool, &result.device, &result.share_id)
+    });
+    device.and_then(|device| device.conditions.as_deref()).unwrap_or_default()
+}
+
+impl Known {
+    /// The claim, if the pod may use it. Otherwise returns the reason in upstream's words.
+    fn usable(&self, pod: &Pod, key: &ObjectKey, is_created: bool) -> Result<Arc<ResourceClaim>, String> {
+        let claim =
+            self.claims.get(key).ok_or_else(|| format!("could not find ResourceClaim {:?}", key.to_string()))?;
+        if claim.metadata.deletion_timestamp.is_some() {
+            return Err(format!("resourceclaim {:?} is being deleted", key.name));
+        }
+        if is_created && !is_owned_by(claim, pod) {
+            let (namespace, name) = (&pod.metadata.namespace, &pod.metadata.name);
+            return Err(format!("ResourceClaim {key} was not created for Pod {namespace}/{name} (Pod is not owner)"));
+        }
+        if allocation(claim).is_none() && self.pending.contains_key(key) {
+            return Err(format!("resource claim {key} is in the process of being allocated"));
+        }
+        Ok(claim.clone())
+    }
+
+    /// The claims of a pod, or the reason why it has to wait.
+    pub fn claims_of(&self, pod: &Pod) -> Result<Claims, String> {
+        let mut claims = Claims::default();
+        for reference in pod.resource_claims() {
+            let Some((key, is_created)) = reference else {
+                let (namespace, name) = (&pod.metadata.namespace, &pod.metadata.name);
+                return Err(format!("Pod {namespace}/{name}: ResourceClaim not created yet"));
+            };
+            let claim = self.usable(pod, &key, is_created)?;
+            let list = if allocation(&claim).is_some() { &mut claims.allocated } else { &mut claims.open };
+            if list.iter().all(|known| uid(known) != uid(&claim)) {
+                list.push(claim);
+            }
+        }
+        Ok(claims)
+    }
+}

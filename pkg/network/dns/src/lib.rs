@@ -1,0 +1,91 @@
+//! The cluster's DNS, with a server in every agent: resolves the names of Services and pods (Kubernetes DNS
+//! specification 1.1.0) from watched caches, and forwards all other queries to the host's own resolvers.
+//!
+//! It must not know where pods and endpoints come from. Start reading at [`zone`] (pure: a name → records), then
+//! [`server`] (the protocol) and [`forward`] (all other names).
+//!
+//! Each pod asks its own node: [`table`] leads the DNS address to the server's port or, while the server is away, to other
+//! nodes, and [`sync`] keeps that up to date. The proxy leaves the address alone (its `own_addresses`). [`service`] is the
+//! servers' part.
+
+mod address;
+mod clients;
+mod cluster;
+pub mod forward;
+pub mod listener;
+mod metrics;
+mod nodes;
+pub mod server;
+pub mod service;
+mod sync;
+pub mod table;
+mod types;
+pub mod zone;
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use client::Informers;
+use component_base::Shutdown;
+use families::{Family, PerFamily};
+use ipnet::IpNet;
+use reachability::{Network, Peers};
+use tokio::sync::watch;
+
+pub use nodes::{CONDITION, PORT};
+
+/// The settings of the server.
+#[derive(Clone)]
+pub struct Config {
+    /// Reads Services and EndpointSlices as `system:coredns`.
+    pub informers: Informers,
+    /// The cluster DNS addresses (`10.43.0.10`), which are added to the loopback interface.
+    pub addresses: Vec<IpAddr>,
+    /// The cluster's domain: `cluster.local`.
+    pub domain: String,
+    /// The file that names the host's resolvers: `/etc/resolv.conf`.
+    pub resolv_conf: PathBuf,
+    /// Reads Nodes, which `system:coredns` may not list.
+    pub node_informers: Informers,
+    pub node_name: String,
+    pub cluster_cidr: PerFamily<IpNet>,
+    /// The network over which nodes answer for each other.
+    pub network: Network,
+    pub peers: Peers,
+    /// Receives whether the server works, or why not.
+    pub health: watch::Sender<Option<Result<(), String>>>,
+}
+
+impl Config {
+    fn report(&self, outcome: Result<(), &Error>) {
+        let health = Some(outcome.map_err(ToString::to_string));
+        let is_new = self.health.send_replace(health.clone()) != health;
+        if let (true, Err(error)) = (is_new, outcome) {
+            tracing::error!(%error, "the DNS server of this node does not work; retrying");
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cluster domain {0:?} is not a DNS name")]
+    Domain(String),
+    #[error("putting {address} on the loopback interface failed: {source}")]
+    Address { address: IpAddr, source: netlink::Error },
+    #[error("listening on {address} failed: {source}")]
+    Listen { address: SocketAddr, source: std::io::Error },
+    #[error(transparent)]
+    Rules(#[from] nft::Error),
+}
+
+/// Serves until `shutdown`. The addresses and the rules stay, so that other nodes answer while this one restarts.
+pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
+    sync::run(&config, &shutdown).await.inspect_err(|error| config.report(Err(error)))
+}
+
+/// Removes the rules of an earlier start from a node that no longer serves DNS.
+pub async fn remove_rules() {
+    for family in Family::BOTH {
+        nft::remove(&table::name(family)).await;
+    }
+}

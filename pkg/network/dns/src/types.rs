@@ -1,0 +1,26 @@
+//! The fields of Pods that DNS needs.
+
+use component_helpers::services::Metadata;
+use serde::Deserialize;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Pod {
+    metadata: Metadata,
+    status: PodStatus,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct PodStatus {
+    #[serde(rename = "podIPs")]
+    pod_ips: Vec<k8s_openapi::api::core::v1::PodIP>,
+}
+
+impl Pod {
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.status.pod_ips.iter().map(|address| address.ip.as_str())
+    }
+}
+
+client::cached!(Pod, "", "v1", "pods", at metadata);

@@ -1,0 +1,185 @@
+//! The endpoints of a Service's port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use arc_swap::ArcSwap;
+use component_helpers::services::{EndpointSlice, Service};
+use reachability::Unreachable;
+
+use crate::types::PortReference;
+
+/// The protocol that a Service's port expects.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Protocol {
+    #[default]
+    Http1,
+    /// HTTP/2 without TLS, as gRPC servers expect it.
+    Http2,
+    /// HTTP/1 with TLS.
+    Https,
+}
+
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Endpoints {
+    pub protocol: Protocol,
+    pub addresses: Vec<SocketAddr>,
+    /// The names of their nodes, where known.
+    pub nodes: BTreeMap<SocketAddr, String>,
+}
+
+impl Endpoints {
+    /// The endpoint at a place of the round. The round has only the best ones: on a node that can be reached, not
+    /// `tried` yet, and on no node that was tried.
+    pub fn choose(&self, place: usize, tried: &[SocketAddr], unreachable: &Unreachable) -> Option<SocketAddr> {
+        let pick = |round: &[SocketAddr]| Some(round[place.checked_rem(round.len())?]);
+        if tried.is_empty() && unreachable.is_empty() {
+            return pick(&self.addresses);
+        }
+        let flaws = |address: &SocketAddr| {
+            let shares_node = tried.iter().any(|other| self.nodes.get(other) == self.nodes.get(address));
+            (self.is_on(*address, unreachable), tried.contains(address), shares_node)
+        };
+        let least = self.addresses.iter().map(flaws).min()?;
+        pick(&self.addresses.iter().copied().filter(|address| flaws(address) == least).collect::<Vec<_>>())
+    }
+
+    /// Whether the node of an endpoint cannot be reached, while that of another can.
+    pub fn is_avoided(&self, address: SocketAddr, unreachable: &Unreachable) -> bool {
+        self.is_on(address, unreachable) && self.addresses.iter().any(|other| !self.is_on(*other, unreachable))
+    }
+
+    fn is_on(&self, address: SocketAddr, nodes: &Unreachable) -> bool {
+        !nodes.is_empty() && nodes.includes(self.nodes.get(&address).map_or("", String::as_str), address.ip())
+    }
+}
+
+/// A port of a Service, whose endpoints can be replaced while requests use it.
+#[derive(Debug, Default)]
+pub struct Backend {
+    endpoints: ArcSwap<Endpoints>,
+    next: AtomicUsize,
+}
+
+impl Backend {
+    pub fn set(&self, endpoints: Endpoints) {
+        self.endpoints.store(Arc::new(endpoints));
+    }
+
+    pub fn endpoints(&self) -> Arc<Endpoints> {
+        self.endpoints.load_full()
+    }
+
+    /// The place of the next request in the round of endpoints.
+    pub fn next(&self) -> usize {
+        self.next.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+/// A port of a Service, and whether only gRPC is sent there.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct BackendPort {
+    pub port: PortReference,
+    pub is_grpc: bool,
+}
+
+/// Returns the ready endpoints of a port, or those that still serve while they stop if none is ready.
+pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<EndpointSlice>]) -> Endpoints {
+    let Some(service_port) = wanted.port.find(service) else { return Endpoints::default() };
+    let (mut ready, mut serving, mut nodes) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
+    for slice in slices {
+        let number = slice.ports.iter().find(|candidate| candidate.name == service_port.name).and_then(|p| p.port);
+        let Some(number) = number else { continue };
+        for endpoint in &slice.endpoints {
+            let Some(ip) = endpoint.address() else { continue };
+            let address = SocketAddr::new(ip, number);
+            nodes.extend((!endpoint.node_name.is_empty()).then(|| (address, endpoint.node_name.clone())));
+            let is_ready = endpoint.is_ready();
+            if is_ready {
+                ready.insert(address);
+            }
+            if endpoint.conditions.serving.unwrap_or(is_ready) {
+                serving.insert(address);
+            }
+        }
+    }
+    let protocol = match service_port.app_protocol.as_str() {
+        "kubernetes.io/h2c" => Protocol::Http2,
+        _ if wanted.is_grpc => Protocol::Http2,
+        "https" | "HTTPS" | "kubernetes.io/wss" => Protocol::Https,
+        _ => Protocol::Http1,
+    };
+    Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }), nodes }
+}
+
+/// A Service with two families has two slices for the same pods. IPv4 is preferred.
+fn of_one_family(addresses: BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
+    let has_v4 = addresses.iter().any(SocketAddr::is_ipv4);
+    addresses.into_iter().filter(|address| address.is_ipv4() == has_v4).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn slice(port: u16, endpoints: Value) -> Arc<EndpointSlice> {
+        let ports = json!([{ "name": "web", "port": port }, { "name": "grpc", "port": port + 1 }]);
+        Arc::new(serde_json::from_value(json!({ "ports": ports, "endpoints": endpoints })).unwrap())
+    }
+
+    #[test]
+    fn requests_avoid_unreachable_nodes_and_those_that_failed_them() {
+        let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
+        let nodes = BTreeMap::from([(1, "a"), (2, "a"), (3, "b")].map(|(port, node)| (at(port), node.to_owned())));
+        let endpoints = Endpoints { addresses: nodes.keys().copied().collect(), nodes, ..Endpoints::default() };
+        for (dead, tried, expected) in [
+            (&[][..], &[][..], [1, 2, 3]),
+            (&["b"], &[], [1, 2, 1]),
+            (&["a", "b"], &[], [1, 2, 3]),
+            (&[], &[at(1)], [3, 3, 3]),
+            (&["b"], &[at(1)], [2, 2, 2]),
+            (&["a"], &[at(3)], [3, 3, 3]),
+        ] {
+            let unreachable = Unreachable::new(dead.iter().map(ToString::to_string), []);
+            let round = [0, 1, 2].map(|place| endpoints.choose(place, tried, &unreachable).unwrap().port());
+            assert_eq!(round, expected, "{dead:?} {tried:?}");
+            assert_eq!(endpoints.is_avoided(at(3), &unreachable), dead == ["b"]);
+        }
+    }
+
+    #[test]
+    fn a_port_leads_to_its_ready_endpoints() {
+        let service: Service = serde_json::from_value(json!({ "spec": { "ports": [
+            { "name": "quic", "port": 80, "protocol": "UDP" },
+            { "name": "web", "port": 80, "protocol": "TCP" },
+            { "name": "grpc", "port": 90, "appProtocol": "kubernetes.io/h2c" },
+        ]}}))
+        .unwrap();
+        let at = |ip: &str, ready: Option<bool>, serving: bool| json!({ "addresses": [ip], "conditions": { "ready": ready, "serving": serving } });
+        let mixed = [
+            slice(8080, json!([at("10.0.0.2", Some(true), true), at("10.0.0.1", None, true)])),
+            slice(8081, json!([at("10.0.0.3", Some(false), true), at("10.0.0.1", Some(true), true)])),
+            slice(8080, json!([at("fd00::1", Some(true), true)])),
+        ];
+        let stopping = [slice(8080, json!([at("10.0.0.4", Some(false), true), at("10.0.0.5", Some(false), false)]))];
+        let cases = [
+            ("web", 0, &mixed[..], "10.0.0.1:8080 10.0.0.1:8081 10.0.0.2:8080"),
+            ("", 80, &mixed, "10.0.0.1:8080 10.0.0.1:8081 10.0.0.2:8080"),
+            ("", 90, &stopping, "10.0.0.4:8081"),
+            ("", 81, &mixed, ""),
+            ("quic", 0, &mixed, ""),
+            ("web", 0, &[], ""),
+        ];
+        for (name, number, slices, expected) in cases {
+            let port = BackendPort { port: PortReference { name: name.to_owned(), number }, is_grpc: false };
+            let found = find_endpoints(&port, &service, slices);
+            let addresses: Vec<String> = found.addresses.iter().map(ToString::to_string).collect();
+            assert_eq!(addresses.join(" "), expected, "port {name}{number}");
+            assert_eq!(found.protocol == Protocol::Http2, number == 90, "port {name}{number}");
+        }
+    }
+}

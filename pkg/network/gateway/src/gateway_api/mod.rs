@@ -1,0 +1,167 @@
+//! The Gateway API: GatewayClasses, Gateways, HTTPRoutes, GRPCRoutes and ReferenceGrants.
+//!
+//! [`kinds`] follows what is installed, [`plan`] (pure) turns all objects into routes, ports and certificates, and
+//! [`statuses`] (pure) into patches, which [`writer`] sends. Every change leads to a new plan; several at a time share
+//! one.
+//!
+//! Gateways that share the nodes' addresses also share listeners with the same port and host: for the same match, the
+//! oldest route counts. With a pool of addresses, each Gateway has its own.
+
+mod addresses;
+mod attach;
+mod class;
+mod conditions;
+mod kinds;
+mod listeners;
+mod plan;
+mod references;
+mod route_types;
+mod rules;
+mod statuses;
+mod types;
+pub mod writer;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use apimachinery::time::now_rfc3339;
+use client::{Handler, Informers, Scope, Store};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub use self::addresses::Addresses;
+pub use self::class::remove as remove_class;
+pub use self::kinds::Snapshot;
+pub use self::listeners::{PortUse, UsedPorts};
+pub use self::plan::{Plan, Surroundings};
+pub use self::rules::Backends;
+use self::statuses::{GatewayNodes, StatusPatch, find_changes};
+use self::types::Namespace;
+use crate::Config;
+use crate::changes::{Pending, on_change};
+use crate::status::{CONTROL_PLANE, find_addresses, find_live_addresses};
+use crate::types::Node;
+use crate::writes::insist;
+
+pub type Patches = Arc<[StatusPatch]>;
+
+/// What only Gateways need.
+struct Sources {
+    namespaces: Store<Namespace>,
+    nodes: Store<Node>,
+    _handlers: (Handler<Namespace>, Handler<Node>),
+}
+
+pub struct GatewayApi {
+    informers: Informers,
+    pending: Arc<Pending>,
+    /// The name of the own node.
+    node: String,
+    has_pool: bool,
+    virtual_address: Option<IpAddr>,
+    kinds: kinds::Kinds,
+    sources: Option<Sources>,
+    /// Has one task, running or finished, while GatewayClasses are defined.
+    class_creation: JoinSet<()>,
+    patches: watch::Sender<Patches>,
+}
+
+impl GatewayApi {
+    pub fn new(config: Config, pending: &Arc<Pending>, patches: watch::Sender<Patches>) -> Self {
+        let Config { informers, node, has_pool, virtual_address, .. } = config;
+        let (kinds, pending) = (kinds::Kinds::new(&informers, pending), pending.clone());
+        Self {
+            informers,
+            pending,
+            node,
+            has_pool,
+            virtual_address,
+            kinds,
+            sources: None,
+            class_creation: JoinSet::new(),
+            patches,
+        }
+    }
+
+    /// Waits until all objects are known.
+    pub async fn load(&mut self) {
+        loop {
+            self.kinds.refresh();
+            if self.kinds.is_synced() {
+                return;
+            }
+            self.kinds.synced().await;
+        }
+    }
+
+    /// Waits until more objects are known than at the last refresh.
+    pub async fn grown(&self) {
+        match self.kinds.is_synced() {
+            true => std::future::pending().await,
+            false => self.kinds.synced().await,
+        }
+    }
+
+    /// Returns the objects of the API, or `None` if it is not installed.
+    pub async fn refresh(&mut self) -> Option<Snapshot> {
+        let snapshot = self.kinds.refresh();
+        if !self.kinds.has_classes() {
+            self.class_creation = JoinSet::new();
+        } else if self.class_creation.is_empty() {
+            let client = self.informers.client().clone();
+            self.class_creation.spawn(async move { insist("the GatewayClass", || class::create(&client)).await });
+        }
+        if !snapshot.as_ref().is_some_and(Snapshot::has_own_gateways) {
+            self.sources = None;
+        } else if self.sources.is_none() {
+            let namespaces = self.informers.get::<Namespace>(Scope::all());
+            let nodes = self.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE));
+            tokio::join!(namespaces.synced(), nodes.synced());
+            let handlers = (
+                on_change(&namespaces, &self.pending, |changes, change| {
+                    let labels = [&change.old, &change.new].map(|side| side.as_ref().map(|n| &n.metadata.labels));
+                    changes.routes |= labels[0] != labels[1];
+                }),
+                on_change(&nodes, &self.pending, |changes, change| {
+                    let statuses = [&change.old, &change.new].map(|side| side.as_ref().map(|n| &n.status));
+                    changes.routes |= statuses[0] != statuses[1];
+                }),
+            );
+            self.sources = Some(Sources { namespaces: namespaces.store(), nodes: nodes.store(), _handlers: handlers });
+        }
+        snapshot
+    }
+
+    /// The addresses where Gateways are reached.
+    pub fn addresses(&self) -> Addresses {
+        let nodes = self.sources.as_ref().map(|sources| sources.nodes.list()).unwrap_or_default();
+        let live = find_live_addresses(&nodes, self.virtual_address);
+        Addresses { nodes: &find_addresses(&nodes) | &live, live, has_pool: self.has_pool }
+    }
+
+    pub fn labels(&self, namespace: &str) -> BTreeMap<String, String> {
+        let found = self.sources.as_ref().and_then(|sources| sources.namespaces.get("", namespace));
+        found.map(|namespace| namespace.metadata.labels.clone()).unwrap_or_default()
+    }
+
+    /// Passes on what the statuses should say now.
+    pub fn publish(&self, snapshot: &Snapshot, plan: &Plan<'_>, failed_ports: &BTreeMap<u16, io::Error>) {
+        let nodes = self.sources.as_ref().map(|sources| sources.nodes.list()).unwrap_or_default();
+        let place = GatewayNodes {
+            addresses: &self.addresses(),
+            node: &self.node,
+            nodes: &nodes.iter().map(|node| node.metadata.name.clone()).collect(),
+            failed_ports: &failed_ports.iter().map(|(port, error)| (*port, describe(error))).collect(),
+        };
+        self.patches.send_replace(find_changes(snapshot, plan, &place, &now_rfc3339()).into());
+    }
+}
+
+fn describe(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => "another program uses it".to_owned(),
+        _ => error.to_string(),
+    }
+}

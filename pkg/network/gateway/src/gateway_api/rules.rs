@@ -1,0 +1,246 @@
+//! From the rules of a route to what the proxy does with requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apimachinery::duration::parse_go_duration;
+use client::ObjectKey;
+use component_helpers::services::Service;
+use http::header::{HeaderName, HeaderValue};
+use http::{Method, StatusCode};
+
+use super::references::{Fault, Grants};
+use super::route_types::{
+    BackendReference, Filter, HeaderModifier, MethodMatch, PathModifier, RequestRedirect, Route, RouteKind, RouteMatch,
+    RouteRule, ValueMatch,
+};
+use crate::backend::{Backend, BackendPort};
+use crate::filters::{Filters, HeaderChanges, Mirror, PathChange, Redirect};
+use crate::headers::is_framing;
+use crate::rule::{Conditions, Rule, Target};
+use crate::types::PortReference;
+
+/// The API's own limit, which keeps the sum of all weights small.
+const WEIGHT_MAX: u32 = 1_000_000;
+
+/// The Services that routes refer to.
+pub trait Backends {
+    fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
+    fn backend(&mut self, key: &ObjectKey, port: BackendPort) -> Arc<Backend>;
+}
+
+/// A path and the requests for it.
+#[derive(Debug)]
+pub struct CompiledMatch {
+    pub path: String,
+    pub is_exact: bool,
+    pub conditions: Arc<Conditions>,
+}
+
+#[derive(Debug, Default)]
+pub struct CompiledRoute {
+    pub rules: Vec<(Arc<Rule>, Vec<CompiledMatch>)>,
+    /// The first reference that does not lead to a backend.
+    pub unresolved: Option<Fault>,
+    /// Rules with something that is not supported. Their requests get an error: without a filter, they could reach
+    /// what it protects.
+    pub invalid: Vec<String>,
+}
+
+pub struct Compiler<'a> {
+    pub kind: RouteKind,
+    pub namespace: &'a str,
+    pub grants: Grants<'a>,
+    pub backends: &'a mut dyn Backends,
+    unresolved: Option<Fault>,
+}
+
+/// A part of a rule that is not supported.
+type Unsupported = String;
+
+impl<'a> Compiler<'a> {
+    pub fn compile(
+        kind: RouteKind,
+        route: &'a Route,
+        grants: Grants<'a>,
+        backends: &'a mut dyn Backends,
+    ) -> CompiledRoute {
+        let namespace = &route.metadata.namespace;
+        let mut compiler = Self { kind, namespace, grants, backends, unresolved: None };
+        let mut compiled = CompiledRoute::default();
+        for (index, spec) in route.spec.rules.iter().enumerate() {
+            // A rule without matches is for all requests.
+            let all = [RouteMatch::default()];
+            let matches = if spec.matches.is_empty() { &all[..] } else { &spec.matches };
+            let matches: Result<Vec<_>, _> = matches.iter().map(compile_match).collect();
+            match (matches, compiler.rule(spec)) {
+                (Ok(matches), Ok(rule)) => compiled.rules.push((Arc::new(rule), matches)),
+                (Ok(matches), Err(error)) => {
+                    compiled.rules.push((Arc::default(), matches));
+                    compiled.invalid.push(format!("rule {index}: {error}"));
+                }
+                (Err(error), _) => compiled.invalid.push(format!("rule {index}: {error}")),
+            }
+        }
+        compiled.unresolved = compiler.unresolved;
+        compiled
+    }
+
+    fn rule(&mut self, spec: &RouteRule) -> Result<Rule, Unsupported> {
+        let mut targets = Vec::new();
+        for reference in &spec.backend_refs {
+            let weight = reference.weight.unwrap_or(1).min(WEIGHT_MAX);
+            targets.push(Target { backend: self.find(reference), weight, filters: self.filters(&reference.filters)? });
+        }
+        Ok(Rule {
+            filters: self.filters(&spec.filters)?,
+            targets,
+            request_limit: limit(spec.timeouts.request.as_deref())?,
+            attempt_limit: limit(spec.timeouts.backend_request.as_deref())?,
+        })
+    }
+
+    /// Returns the backend of a reference, or notes why there is none.
+    fn find(&mut self, reference: &BackendReference) -> Option<Arc<Backend>> {
+        let found = self.resolve(reference);
+        found.map_err(|fault| self.unresolved.get_or_insert(fault).clone()).ok()
+    }
+
+    fn resolve(&mut self, reference: &BackendReference) -> Result<Arc<Backend>, Fault> {
+        let from = (self.kind.name(), self.namespace);
+        let key = self.grants.resolve(from, &reference.object, "Service", "InvalidKind")?;
+        let missing = |what: String| Fault::new("BackendNotFound", what);
+        let service = self.backends.service(&key).ok_or_else(|| missing(format!("no Service {key}")))?;
+        if service.spec.kind == "ExternalName" {
+            // Whoever may create Services could reach any host with the gateway's rights.
+            return Err(Fault::new("InvalidKind", format!("the Service {key} is of type ExternalName")));
+        }
+        let port = PortReference { name: String::new(), number: reference.port };
+        let found = port.find(&service);
+        let found = found.ok_or_else(|| missing(format!("the Service {key} has no TCP port {}", reference.port)))?;
+        if self.kind == RouteKind::Grpc && matches!(found.app_protocol.as_str(), "https" | "HTTPS") {
+            let message = format!("the Service {key} wants TLS, which is not supported for gRPC");
+            return Err(Fault::new("UnsupportedProtocol", message));
+        }
+        Ok(self.backends.backend(&key, BackendPort { port, is_grpc: self.kind == RouteKind::Grpc }))
+    }
+
+    fn filters(&mut self, specs: &[Filter]) -> Result<Filters, Unsupported> {
+        let mut filters = Filters::default();
+        for spec in specs {
+            match spec {
+                Filter { request_header_modifier: Some(changes), .. } => {
+                    filters.request_headers = header_changes(changes)?;
+                }
+                Filter { response_header_modifier: Some(changes), .. } => {
+                    filters.response_headers = header_changes(changes)?;
+                }
+                Filter { url_rewrite: Some(rewrite), .. } => {
+                    filters.host = rewrite.hostname.as_deref().map(header_value).transpose()?;
+                    filters.path = rewrite.path.as_ref().and_then(path_change);
+                }
+                Filter { request_redirect: Some(redirect), .. } => filters.redirect = Some(compile_redirect(redirect)?),
+                Filter { request_mirror: Some(mirror), .. } => {
+                    let share = match (&mirror.fraction, mirror.percent) {
+                        (Some(fraction), _) => (fraction.numerator, fraction.denominator.unwrap_or(100)),
+                        (None, percent) => (percent.unwrap_or(100), 100),
+                    };
+                    let backend = self.find(&mirror.backend_ref);
+                    filters.mirrors.extend(backend.map(|backend| Mirror { backend, share }));
+                }
+                _ => return Err(format!("the filter {} is not supported", spec.kind)),
+            }
+        }
+        Ok(filters)
+    }
+}
+
+fn header_value(text: &str) -> Result<HeaderValue, Unsupported> {
+    HeaderValue::from_str(text).map_err(|_| format!("{text:?} is not valid in a header"))
+}
+
+fn header_name(text: &str) -> Result<HeaderName, Unsupported> {
+    let name: HeaderName = text.parse().map_err(|_| format!("{text:?} is not the name of a header"))?;
+    match is_framing(&name) {
+        true => Err(format!("the header {name} belongs to the connection")),
+        false => Ok(name),
+    }
+}
+
+fn header_changes(spec: &HeaderModifier) -> Result<HeaderChanges, Unsupported> {
+    let pairs = |headers: &[super::route_types::Header]| -> Result<Vec<_>, Unsupported> {
+        headers.iter().map(|header| Ok((header_name(&header.name)?, header_value(&header.value)?))).collect()
+    };
+    let remove = spec.remove.iter().map(|name| header_name(name)).collect::<Result<_, _>>()?;
+    Ok(HeaderChanges { set: pairs(&spec.set)?, add: pairs(&spec.add)?, remove })
+}
+
+fn path_change(spec: &PathModifier) -> Option<PathChange> {
+    let prefix = || spec.replace_prefix_match.clone().map(PathChange::Prefix);
+    spec.replace_full_path.clone().map(PathChange::Whole).or_else(prefix)
+}
+
+fn compile_redirect(spec: &RequestRedirect) -> Result<Redirect, Unsupported> {
+    let code = spec.status_code.unwrap_or(302);
+    let status = StatusCode::from_u16(code).ok().filter(StatusCode::is_redirection);
+    Ok(Redirect {
+        status: status.ok_or_else(|| format!("{code} is not a redirect"))?,
+        scheme: spec.scheme.clone(),
+        host: spec.hostname.clone(),
+        port: spec.port,
+        path: spec.path.as_ref().and_then(path_change),
+    })
+}
+
+/// Zero means no limit.
+fn limit(text: Option<&str>) -> Result<Option<Duration>, Unsupported> {
+    let Some(text) = text else { return Ok(None) };
+    let nanos = parse_go_duration(text).and_then(|nanos| u64::try_from(nanos).ok());
+    let nanos = nanos.ok_or_else(|| format!("{text:?} is not a duration"))?;
+    Ok(Some(Duration::from_nanos(nanos)).filter(|limit| !limit.is_zero()))
+}
+
+/// Returns the value to compare with. Regular expressions are optional in the API.
+fn exact<'a>(what: &str, spec: &'a ValueMatch) -> Result<&'a str, Unsupported> {
+    match spec.kind.as_deref() {
+        None | Some("Exact") => Ok(spec.value.as_deref().unwrap_or_default()),
+        Some(kind) => Err(format!("{what} of type {kind} are not supported")),
+    }
+}
+
+fn compile_match(spec: &RouteMatch) -> Result<CompiledMatch, Unsupported> {
+    let mut conditions = Conditions::default();
+    for header in &spec.headers {
+        let name = header.name.parse().map_err(|_| format!("{:?} is not the name of a header", header.name))?;
+        conditions.headers.push((name, header_value(exact("header matches", header)?)?));
+    }
+    for parameter in &spec.query_params {
+        conditions.query.push((parameter.name.clone(), exact("query matches", parameter)?.to_owned()));
+    }
+    let (mut path, mut is_exact) = ("/".to_owned(), false);
+    if let Some(wanted) = &spec.path {
+        is_exact = wanted.kind.as_deref() == Some("Exact");
+        if !is_exact && !matches!(wanted.kind.as_deref(), None | Some("PathPrefix")) {
+            return Err(format!("paths of type {} are not supported", wanted.kind.as_deref().unwrap_or_default()));
+        }
+        path = wanted.value.clone().unwrap_or(path);
+    }
+    match &spec.method {
+        None => {}
+        Some(MethodMatch::Http(method)) => {
+            conditions.method = Some(Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?);
+        }
+        Some(MethodMatch::Grpc(wanted)) => {
+            if !matches!(wanted.kind.as_deref(), None | Some("Exact")) {
+                return Err("method matches with regular expressions are not supported".to_owned());
+            }
+            match (wanted.service.as_str(), wanted.method.as_str()) {
+                ("", "") => {}
+                ("", method) => conditions.grpc_method = Some(method.to_owned()),
+                (service, "") => path = format!("/{service}"),
+                (service, method) => (path, is_exact) = (format!("/{service}/{method}"), true),
+            }
+        }
+    }
+    Ok(CompiledMatch { path, is_exact, conditions: Arc::new(conditions) })
+}

@@ -1,0 +1,298 @@
+//! Keeps the routes, endpoints, certificates and ports equal to the cluster's objects.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::{Change, Handler, Index, Informer, Informers, ObjectKey, Scope, Store};
+use component_helpers::services::{EndpointSlice, Service};
+use rustls::sign::CertifiedKey;
+use tokio::sync::watch;
+
+use crate::Config;
+use crate::backend::{Backend, BackendPort, Endpoints, find_endpoints};
+use crate::backends::Backends;
+use crate::certificates::{SecretCache, ServerNames, self_signed};
+use crate::changes::{Pending, on_change};
+use crate::class::OwnClasses;
+use crate::compile::{compile_routes, find_tls_hosts, sort_by_age};
+use crate::gateway_api::{self, GatewayApi, Patches, Plan, PortUse, Snapshot, Surroundings, UsedPorts};
+use crate::metrics::RouteMetrics;
+use crate::ports::Ports;
+use crate::proxy::Proxy;
+use crate::routes::{IngressRoute, PortRoutes, Routes};
+use crate::site::Site;
+use crate::types::{Ingress, IngressClass, Metadata, Secret};
+
+/// The shortest and the longest interval between two updates.
+const INTERVAL_MIN: Duration = Duration::from_millis(20);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// How long Ingresses wait for the objects of the Gateway API at the start.
+const LOADING_MAX: Duration = Duration::from_secs(10);
+
+/// The objects behind Ingresses, followed only while there are any to serve.
+struct Sources {
+    services: Store<Service>,
+    slices: Index<EndpointSlice>,
+    secrets: Store<Secret>,
+    _handlers: (Handler<Service>, Handler<EndpointSlice>, Handler<Secret>),
+}
+
+impl Sources {
+    async fn new(informers: &Informers, pending: &Arc<Pending>) -> Self {
+        let services = informers.get::<Service>(Scope::all());
+        let slices = informers.get::<EndpointSlice>(Scope::all());
+        let secrets = informers.get::<Secret>(Scope::all());
+        tokio::join!(services.synced(), slices.synced(), secrets.synced());
+        let by_service = slices.store().index("service", |slice: &EndpointSlice| {
+            slice.service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
+        });
+        let handlers = (
+            on_change(&services, pending, |changes, change| {
+                let facts = [&change.old, &change.new].map(|side| side.as_ref().map(|s| (&s.spec, &s.status)));
+                changes.service_ports |= facts[0] != facts[1];
+                changes.services.insert(change.key.clone());
+            }),
+            on_change(&slices, pending, |changes, change| {
+                let slices = change.old.iter().chain(&change.new);
+                let keys = slices.filter_map(|slice| Some(ObjectKey::new(&slice.metadata.namespace, slice.service()?)));
+                changes.services.extend(keys);
+            }),
+            on_change(&secrets, pending, |changes, change| {
+                let mut secrets = change.old.iter().chain(&change.new);
+                changes.routes |= secrets.any(|secret| !secret.data.certificate.0.is_empty());
+            }),
+        );
+        Self { services: services.store(), slices: by_service, secrets: secrets.store(), _handlers: handlers }
+    }
+
+    fn endpoints(&self, service: &ObjectKey, port: &BackendPort) -> Endpoints {
+        let slices = self.slices.get(&service.to_string());
+        let found = self.services.get_key(service);
+        found.map(|found| find_endpoints(port, &found, &slices)).unwrap_or_default()
+    }
+
+    /// The ports of the nodes that lead to Services.
+    fn service_ports(&self, addresses: &BTreeSet<String>) -> UsedPorts {
+        let mut used = UsedPorts::new();
+        for service in self.services.list().iter().filter(|service| service.spec.kind != "ClusterIP") {
+            let mut balanced = service.status.load_balancer.ingress.iter();
+            let is_balanced = balanced.any(|address| addresses.contains(&address.ip));
+            let owner = format!("Service {}/{}", service.metadata.namespace, service.metadata.name);
+            for port in service.spec.ports.iter().filter(|port| matches!(port.protocol.as_str(), "" | "TCP")) {
+                let numbers = [(port.port, is_balanced), (port.node_port, port.node_port != 0)];
+                let numbers = numbers.into_iter().filter(|(_, is_used)| *is_used);
+                used.extend(numbers.map(|(number, _)| (number, PortUse { is_tls: None, owner: owner.clone() })));
+            }
+        }
+        used
+    }
+}
+
+/// The ports of Ingresses.
+#[derive(Clone, Copy, Debug)]
+pub struct IngressPorts {
+    pub http: u16,
+    pub https: u16,
+}
+
+pub struct Sync {
+    informers: Informers,
+    ingress_ports: IngressPorts,
+    ingresses: Informer<Ingress>,
+    classes: Informer<IngressClass>,
+    _handlers: (Handler<Ingress>, Handler<IngressClass>),
+    pending: Arc<Pending>,
+    sources: Option<Sources>,
+    backends: Backends,
+    certificates: SecretCache,
+    self_signed: Arc<CertifiedKey>,
+    gateway_api: GatewayApi,
+    has_gateways: bool,
+    proxy: Arc<Proxy>,
+    ports: Ports,
+}
+
+impl Sync {
+    pub fn new(
+        config: Config,
+        ingress_ports: IngressPorts,
+        proxy: Arc<Proxy>,
+        ports: Ports,
+        patches: watch::Sender<Patches>,
+    ) -> Result<Self, pki::Error> {
+        let informers = config.informers.clone();
+        let (ingresses, classes) = (informers.get::<Ingress>(Scope::all()), informers.get(Scope::all()));
+        let pending = Arc::new(Pending::default());
+        // The first update replaces the routes in any case.
+        pending.add(|changes| changes.routes = true);
+        let handlers = (
+            on_change(&ingresses, &pending, |changes, change| changes.routes |= affects_routes(change)),
+            on_change(&classes, &pending, |changes, _| changes.routes = true),
+        );
+        Ok(Self {
+            gateway_api: GatewayApi::new(config, &pending, patches),
+            has_gateways: false,
+            informers,
+            ingress_ports,
+            ingresses,
+            classes,
+            _handlers: handlers,
+            pending,
+            sources: None,
+            backends: Backends::default(),
+            certificates: SecretCache::default(),
+            self_signed: self_signed()?,
+            proxy,
+            ports,
+        })
+    }
+
+    /// Waits until all objects are known, and only then opens the ports.
+    pub async fn load(&mut self) -> Result<(), pki::Error> {
+        // After a restart, clients must not notice that some routes are known earlier than others.
+        let _ = tokio::time::timeout(LOADING_MAX, self.gateway_api.load()).await;
+        self.update().await
+    }
+
+    pub fn open_sites(&self) -> Vec<Site> {
+        self.ports.open_sites()
+    }
+
+    /// Applies changes as they come. The first is applied at once; many at a time share an update.
+    pub async fn follow(&mut self) -> Result<(), pki::Error> {
+        loop {
+            tokio::select! {
+                () = self.pending.changed() => {}
+                () = self.gateway_api.grown() => self.pending.add(|changes| changes.routes = true),
+                () = self.ports.retry() => self.pending.add(|changes| changes.routes = true),
+            }
+            let started = Instant::now();
+            self.update().await?;
+            tokio::time::sleep((started.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+        }
+    }
+
+    /// Applies all changes since the last call. The first call waits until all objects are known.
+    async fn update(&mut self) -> Result<(), pki::Error> {
+        tokio::join!(self.ingresses.synced(), self.classes.synced());
+        let changes = self.pending.take();
+        if changes.routes || (changes.service_ports && self.has_gateways) {
+            self.replace_routes().await?;
+        }
+        let Some(sources) = &self.sources else { return Ok(()) };
+        for service in &changes.services {
+            for (port, backend) in self.backends.of(service) {
+                backend.set(sources.endpoints(service, port));
+            }
+        }
+        Ok(())
+    }
+
+    async fn replace_routes(&mut self) -> Result<(), pki::Error> {
+        let classes = OwnClasses::find(&self.classes.store().list());
+        let mut ingresses = self.ingresses.store().list();
+        ingresses.retain(|ingress| classes.include(ingress));
+        sort_by_age(&mut ingresses);
+        let snapshot = self.gateway_api.refresh().await;
+        self.has_gateways = snapshot.as_ref().is_some_and(Snapshot::has_own_gateways);
+        if ingresses.is_empty() && !self.has_gateways {
+            self.sources = None;
+        } else if self.sources.is_none() {
+            self.sources = Some(Sources::new(&self.informers, &self.pending).await);
+        }
+        let (mut routes, mut sites) = (HashMap::new(), BTreeMap::new());
+        self.backends.begin();
+        self.certificates.begin();
+        if !ingresses.is_empty() {
+            self.add_ingresses(&ingresses, &mut routes, &mut sites);
+        }
+        let plan = snapshot.as_ref().map(|snapshot| self.plan(snapshot, &sites));
+        if let Some(plan) = &plan {
+            plan.add_routes(&mut routes);
+            plan.add_sites(&mut sites);
+        }
+        self.backends.end();
+        tracing::debug!(ingresses = ingresses.len(), services = self.backends.len(), "replaced the routes");
+        self.proxy.set_routes(Routes(routes));
+        self.ports.set(sites).await?;
+        if let (Some(snapshot), Some(plan)) = (&snapshot, &plan) {
+            self.gateway_api.publish(snapshot, plan, self.ports.failed());
+        }
+        Ok(())
+    }
+
+    fn add_ingresses(
+        &mut self,
+        ingresses: &[Arc<Ingress>],
+        routes: &mut HashMap<Site, PortRoutes>,
+        sites: &mut BTreeMap<Site, Option<ServerNames>>,
+    ) {
+        let Some(sources) = &self.sources else { return };
+        let IngressPorts { http, https } = self.ingress_ports;
+        let [http, https] = [http, https].map(Site::shared);
+        let table = Arc::new(compile_routes(ingresses, |ingress, wanted| {
+            let Metadata { namespace, name, .. } = &ingress.metadata;
+            let service = ObjectKey::new(namespace, &wanted.name);
+            let port = BackendPort { port: wanted.port.clone(), is_grpc: false };
+            let rule = self.backends.rule(&service, port.clone(), || sources.endpoints(&service, &port));
+            IngressRoute { rule, metrics: RouteMetrics::of("Ingress", namespace, name) }
+        }));
+        for site in [http, https] {
+            routes.entry(site).or_default().ingresses = Some(table.clone());
+        }
+        let (hosts, fallback) = (find_tls_hosts(ingresses), self.self_signed.clone());
+        let find = |secret: &ObjectKey| sources.secrets.get_key(secret);
+        let names = ServerNames::of_ingresses(&hosts, fallback, &mut self.certificates, find);
+        sites.extend([(http, None), (https, Some(names))]);
+    }
+
+    /// Plans the Gateways beside the Ingresses, which have `sites`.
+    fn plan<'a>(&mut self, snapshot: &'a Snapshot, sites: &BTreeMap<Site, Option<ServerNames>>) -> Plan<'a> {
+        let (sources, addresses) = (self.sources.as_ref(), self.gateway_api.addresses());
+        let of_ingresses = sites
+            .iter()
+            .map(|(site, names)| (site.port, PortUse { is_tls: Some(names.is_some()), owner: "Ingresses".to_owned() }));
+        let of_services = |at| sources.map(|sources| sources.service_ports(at)).unwrap_or_default();
+        let (mut used_ports, node_ports) = (of_services(&addresses.nodes), of_services(&BTreeSet::new()));
+        used_ports.extend(of_ingresses);
+        let certificates = &mut self.certificates;
+        let gateway_api = &self.gateway_api;
+        Plan::new(
+            snapshot,
+            Surroundings {
+                addresses: &addresses,
+                used_ports,
+                node_ports: &node_ports,
+                find_certificate: &mut |key| {
+                    certificates.get(key, sources.and_then(|sources| sources.secrets.get_key(key)).as_deref())
+                },
+                find_labels: &|namespace| gateway_api.labels(namespace),
+                backends: &mut RouteBackends { sources, backends: &mut self.backends },
+            },
+        )
+    }
+}
+
+/// The backends of Gateways' routes.
+struct RouteBackends<'a> {
+    sources: Option<&'a Sources>,
+    backends: &'a mut Backends,
+}
+
+impl gateway_api::Backends for RouteBackends<'_> {
+    fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
+        self.sources?.services.get_key(key)
+    }
+
+    fn backend(&mut self, key: &ObjectKey, port: BackendPort) -> Arc<Backend> {
+        let find = || self.sources.map(|sources| sources.endpoints(key, &port)).unwrap_or_default();
+        self.backends.get(key, port.clone(), find)
+    }
+}
+
+/// Whether more than the status has changed.
+fn affects_routes(change: &Change<Ingress>) -> bool {
+    let (Some(old), Some(new)) = (&change.old, &change.new) else { return true };
+    old.spec != new.spec || old.metadata.annotations != new.metadata.annotations
+}

@@ -1,0 +1,209 @@
+//! The fields of API objects that the gateway reads.
+
+use std::collections::BTreeMap;
+
+use component_helpers::services::{Service, ServicePort};
+use k8s_openapi::ByteString;
+use serde::Deserialize;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Metadata {
+    pub name: String,
+    pub namespace: String,
+    pub resource_version: String,
+    /// Counts the changes of the specification.
+    pub generation: i64,
+    /// RFC 3339 in UTC, so that texts are in the order of times.
+    pub creation_timestamp: String,
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+    pub managed_fields: Vec<Owner>,
+}
+
+/// The owner of some fields of an object.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct Owner {
+    pub manager: String,
+    pub subresource: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct IngressClass {
+    pub metadata: Metadata,
+    pub spec: IngressClassSpec,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct IngressClassSpec {
+    pub controller: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Ingress {
+    pub metadata: Metadata,
+    pub spec: IngressSpec,
+    pub status: LoadBalancerStatus,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct IngressSpec {
+    pub ingress_class_name: Option<String>,
+    pub default_backend: Option<IngressBackend>,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub rules: Vec<IngressRule>,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub tls: Vec<IngressTls>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct IngressRule {
+    pub host: String,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub http: IngressPaths,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct IngressPaths {
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub paths: Vec<IngressPath>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct IngressPath {
+    pub path: String,
+    pub path_type: String,
+    pub backend: IngressBackend,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct IngressBackend {
+    /// Missing if the backend is a resource of another kind, which only other controllers know.
+    pub service: Option<ServiceBackend>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct ServiceBackend {
+    pub name: String,
+    pub port: PortReference,
+}
+
+/// A port of a Service, by name or number.
+#[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd)]
+#[serde(default)]
+pub struct PortReference {
+    pub name: String,
+    pub number: u16,
+}
+
+impl PortReference {
+    /// Returns the TCP port of the Service that this refers to.
+    pub fn find<'a>(&self, service: &'a Service) -> Option<&'a ServicePort> {
+        let mut ports = service.spec.ports.iter().filter(|port| matches!(port.protocol.as_str(), "" | "TCP"));
+        match self.name.as_str() {
+            "" => ports.find(|port| port.port == self.number),
+            name => ports.find(|port| port.name == name),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct IngressTls {
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub hosts: Vec<String>,
+    pub secret_name: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LoadBalancerStatus {
+    pub load_balancer: LoadBalancer,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct LoadBalancer {
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub ingress: Vec<LoadBalancerAddress>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct LoadBalancerAddress {
+    pub ip: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Secret {
+    pub metadata: Metadata,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub data: SecretData,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct SecretData {
+    #[serde(rename = "tls.crt")]
+    pub certificate: ByteString,
+    #[serde(rename = "tls.key")]
+    pub key: ByteString,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    pub metadata: Metadata,
+    pub status: NodeStatus,
+}
+
+impl Node {
+    pub fn is_ready(&self) -> bool {
+        self.status.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status == "True")
+    }
+
+    pub fn addresses(&self, kind: &'static str) -> impl Iterator<Item = &String> {
+        self.status.addresses.iter().filter(move |address| address.kind == kind).map(|address| &address.address)
+    }
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct NodeStatus {
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub addresses: Vec<NodeAddress>,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub conditions: Vec<NodeCondition>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct NodeCondition {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub status: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct NodeAddress {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub address: String,
+}
+
+client::cached!(IngressClass, "networking.k8s.io", "v1", "ingressclasses", at metadata);
+client::cached!(Ingress, "networking.k8s.io", "v1", "ingresses", at metadata);
+client::cached!(Secret, "", "v1", "secrets", at metadata);
+client::cached!(Node, "", "v1", "nodes", at metadata);

@@ -1,0 +1,163 @@
+//! Chooses the endpoints of a Service's port by their state, their place and their hints.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use component_helpers::services::{Endpoint, EndpointSlice, HintedFor};
+use families::Family;
+
+use crate::node::ThisNode;
+
+/// A transport protocol in nft's spelling.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Protocol {
+    Tcp,
+    Udp,
+    Sctp,
+}
+
+impl Protocol {
+    /// Empty means TCP, the default of the API.
+    pub fn parse(text: &str) -> Option<Self> {
+        match text {
+            "TCP" | "" => Some(Self::Tcp),
+            "UDP" => Some(Self::Udp),
+            "SCTP" => Some(Self::Sctp),
+            _ => None,
+        }
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+            Self::Sctp => "sctp",
+        }
+    }
+}
+
+/// An endpoint of a connection.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Target {
+    pub address: IpAddr,
+    pub port: u16,
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    ready: bool,
+    serving_terminating: bool,
+    local: bool,
+    reachable: bool,
+    node: Hint,
+    zone: Hint,
+}
+
+/// Whether an endpoint is meant for certain nodes or zones, and whether this node is among them.
+#[derive(Clone, Copy, Default)]
+struct Hint {
+    given: bool,
+    here: bool,
+}
+
+impl Hint {
+    fn new(names: &[HintedFor], own: &str) -> Self {
+        Self { given: !names.is_empty(), here: names.iter().any(|hint| hint.name == own) }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.given |= other.given;
+        self.here |= other.here;
+    }
+}
+
+impl State {
+    /// An endpoint may be in two slices for a moment: the better state counts.
+    fn merge(&mut self, endpoint: &Endpoint, address: IpAddr, node: &ThisNode) {
+        let conditions = &endpoint.conditions;
+        let ready = conditions.ready.unwrap_or(true);
+        self.ready |= ready;
+        self.serving_terminating |= conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false);
+        self.local |= !node.name.is_empty() && endpoint.node_name == node.name;
+        self.reachable |= !node.unreachable.includes(&endpoint.node_name, address);
+        self.node.merge(Hint::new(&endpoint.hints.for_nodes, &node.name));
+        self.zone.merge(Hint::new(&endpoint.hints.for_zones, &node.zone));
+    }
+}
+
+/// The endpoints of a port in one address family, in the cluster and on this node: the ready ones or, if there are none,
+/// those that still serve while terminating. Each list falls back separately. Hints narrow down only the first list.
+/// Endpoints on unreachable machines count only if no other one serves.
+pub fn choose(
+    family: Family,
+    slices: &[Arc<EndpointSlice>],
+    port_name: &str,
+    protocol: Protocol,
+    node: &ThisNode,
+) -> (Vec<Target>, Vec<Target>) {
+    let mut states: BTreeMap<Target, State> = BTreeMap::new();
+    for slice in slices.iter().filter(|slice| slice.address_type == family.name()) {
+        let ports =
+            slice.ports.iter().filter(|p| p.name == port_name && Protocol::parse(&p.protocol) == Some(protocol));
+        for port in ports.filter_map(|p| p.port) {
+            for endpoint in &slice.endpoints {
+                let Some(address) = endpoint.address() else { continue };
+                states.entry(Target { address, port }).or_default().merge(endpoint, address, node);
+            }
+        }
+    }
+    if states.values().any(|state| state.reachable && (state.ready || state.serving_terminating)) {
+        states.retain(|_, state| state.reachable);
+    }
+    let usable = |ready: &dyn Fn(&State) -> bool, terminating: &dyn Fn(&State) -> bool| {
+        let pick = |good: &dyn Fn(&State) -> bool| {
+            states.iter().filter(|(_, state)| good(state)).map(|(target, _)| *target).collect::<Vec<_>>()
+        };
+        let found = pick(&|s| s.ready && ready(s));
+        if found.is_empty() { pick(&|s| s.serving_terminating && terminating(s)) } else { found }
+    };
+    let hint = decisive_hint(&states);
+    let cluster = usable(&|s| hint.is_none_or(|hint| hint(s).here), &|_| true);
+    (cluster, usable(&|s| s.local, &|s| s.local))
+}
+
+/// The number of ready pods on a node. Those that terminate do not count, so that load balancers leave the node in time.
+pub fn count_ready_on(node: &str, slices: &[Arc<EndpointSlice>]) -> usize {
+    let count = |family: Family| {
+        let all = slices.iter().filter(|slice| slice.address_type == family.name()).flat_map(|slice| &slice.endpoints);
+        let ready = all.filter(|endpoint| endpoint.node_name == node && endpoint.conditions.ready != Some(false));
+        ready.filter_map(Endpoint::address).collect::<BTreeSet<_>>().len()
+    };
+    // A pod can have an endpoint in each family.
+    count(Family::V4).max(count(Family::V6))
+}
+
+/// The hints to follow, those for nodes before those for zones: every ready endpoint must have one, and at least one
+/// must name this node. `None` means that any endpoint will do.
+fn decisive_hint(states: &BTreeMap<Target, State>) -> Option<fn(&State) -> Hint> {
+    let kinds: [fn(&State) -> Hint; 2] = [|state| state.node, |state| state.zone];
+    kinds.into_iter().find(|hint| {
+        let mut hints = states.values().filter(|state| state.ready).map(hint);
+        hints.clone().all(|hint| hint.given) && hints.any(|hint| hint.here)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn load_balancers_hear_only_of_ready_pods() {
+        let endpoints = [(1, "a", true), (2, "a", false), (3, "b", true)].map(|(last, node, ready)| {
+            let conditions = json!({ "ready": ready, "serving": true, "terminating": !ready });
+            json!({ "addresses": [format!("10.42.0.{last}")], "nodeName": node, "conditions": conditions })
+        });
+        let slice =
+            |endpoints| [serde_json::from_value(json!({ "addressType": "IPv4", "endpoints": endpoints })).unwrap()];
+        assert_eq!(count_ready_on("a", &slice(&endpoints[..])), 1);
+        assert_eq!(count_ready_on("a", &slice(&endpoints[1..])), 0);
+    }
+}

@@ -1,0 +1,107 @@
+//! The input of the rules: one [`PortRules`] for each port of a Service, with its usable endpoints.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use component_helpers::services::{EndpointSlice, Service};
+use families::Family;
+use ipnet::IpNet;
+
+use crate::endpoints;
+pub use crate::endpoints::{Protocol, Target};
+use crate::node::ThisNode;
+
+/// A Service with this label is served by another proxy.
+const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
+/// The default duration of session affinity: three hours.
+const AFFINITY_TIMEOUT_SECONDS: u32 = 10_800;
+
+/// One port of one Service, in one address family.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct PortRules {
+    pub namespace: String,
+    pub service: String,
+    pub port_name: String,
+    pub protocol: Protocol,
+    pub port: u16,
+    pub node_port: Option<u16>,
+    pub cluster_ips: Vec<IpAddr>,
+    /// `spec.externalIPs`.
+    pub external_ips: Vec<IpAddr>,
+    /// Load balancer addresses that the node serves itself.
+    pub load_balancer_ips: Vec<IpAddr>,
+    /// The clients that may use the load balancer addresses; `None` for all.
+    pub source_ranges: Option<Vec<String>>,
+    /// The duration of session affinity in seconds.
+    pub affinity: Option<u32>,
+    pub internal_local: bool,
+    pub external_local: bool,
+    /// The usable endpoints in the cluster, and those on this node.
+    pub cluster: Vec<Target>,
+    pub local: Vec<Target>,
+}
+
+/// The ports of a Service that the proxy serves in one address family; none for headless and ExternalName Services, and
+/// those of other proxies.
+pub fn compute_ports(
+    family: Family,
+    service: &Service,
+    slices: &[Arc<EndpointSlice>],
+    node: &ThisNode,
+    own_addresses: &BTreeSet<IpAddr>,
+) -> Vec<PortRules> {
+    let spec = &service.spec;
+    if spec.kind == "ExternalName" || service.metadata.labels.contains_key(PROXY_NAME_LABEL) {
+        return Vec::new();
+    }
+    let single = std::slice::from_ref(&spec.cluster_ip);
+    let cluster_ips = addresses(family, if spec.cluster_ips.is_empty() { single } else { &spec.cluster_ips });
+    // "None" does not parse as an address, so headless Services stop here. So does the cluster DNS, which this node
+    // serves itself.
+    if cluster_ips.is_empty() || cluster_ips.iter().any(|ip| own_addresses.contains(ip)) {
+        return Vec::new();
+    }
+    let proxied = service.status.load_balancer.ingress.iter().filter(|i| i.ip_mode != "Proxy");
+    let mut load_balancer_ips = addresses(family, proxied.map(|ingress| &ingress.ip));
+    node.add_translated(family, &mut load_balancer_ips);
+    let timeout = spec.session_affinity_config.as_ref().and_then(|c| c.client_ip.timeout_seconds);
+    let affinity = (spec.session_affinity == "ClientIP").then(|| timeout.unwrap_or(AFFINITY_TIMEOUT_SECONDS));
+    let ports = spec.ports.iter().filter_map(|port| {
+        let protocol = Protocol::parse(&port.protocol)?;
+        let (cluster, local) = endpoints::choose(family, slices, &port.name, protocol, node);
+        Some(PortRules {
+            namespace: service.metadata.namespace.clone(),
+            service: service.metadata.name.clone(),
+            port_name: port.name.clone(),
+            protocol,
+            port: port.port,
+            node_port: (port.node_port != 0).then_some(port.node_port),
+            cluster_ips: cluster_ips.clone(),
+            external_ips: addresses(family, &spec.external_ips),
+            load_balancer_ips: load_balancer_ips.clone(),
+            source_ranges: source_ranges(family, &spec.load_balancer_source_ranges),
+            affinity,
+            internal_local: spec.internal_traffic_policy == "Local",
+            external_local: spec.external_traffic_policy == "Local",
+            cluster,
+            local,
+        })
+    });
+    ports.collect()
+}
+
+/// The addresses of the family.
+fn addresses<'a>(family: Family, texts: impl IntoIterator<Item = &'a String>) -> Vec<IpAddr> {
+    texts.into_iter().filter_map(|text| text.parse().ok()).filter(|address| family.includes(*address)).collect()
+}
+
+/// The ranges of the family. If all are of the other one, nobody may connect. Only valid ranges may get into a script; the
+/// API allows whitespace around them.
+fn source_ranges(family: Family, texts: &[String]) -> Option<Vec<String>> {
+    let is_range = |text: &&str| {
+        let range = text.parse::<IpNet>().map(|range| range.addr()).or_else(|_| text.parse::<IpAddr>());
+        range.is_ok_and(|address| family.includes(address))
+    };
+    (!texts.is_empty()).then(|| texts.iter().map(|text| text.trim()).filter(is_range).map(str::to_owned).collect())
+}

@@ -1,0 +1,245 @@
+//! The loop: changes mark Services as dirty; a moment later their rules are recomputed and the difference is applied.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Change, Index, ObjectKey, Scope, Store};
+use component_base::Shutdown;
+use component_helpers::services::{EndpointSlice, Service};
+use families::Family;
+use nft::Error;
+use reachability::Unreachable;
+use tokio::time::Instant;
+
+use crate::Config;
+use crate::conntrack::{self, Stale};
+use crate::health::HealthPorts;
+use crate::metrics;
+use crate::model::compute_ports;
+use crate::node::ThisNode;
+use crate::ruleset;
+use crate::table::Table;
+use crate::types::Node;
+
+/// How long to wait for more changes after the first, and the shortest interval between two transactions.
+const COALESCE: Duration = Duration::from_millis(20);
+const INTERVAL_MIN: Duration = Duration::from_millis(50);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The first and the longest delay after a failed transaction.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(8);
+/// The number of lost endpoints whose waiting connections get another one. Each costs a process.
+const UNANSWERED_MAX: usize = 256;
+
+pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
+    let services = config.informers.get::<Service>(Scope::all());
+    let slices = config.informers.get::<EndpointSlice>(Scope::all());
+    let nodes = config.informers.get::<Node>(Scope::object("", &config.node_name));
+    let (mut service_changes, mut slice_changes) = (services.subscribe(), slices.subscribe());
+    let mut node_changes = nodes.subscribe();
+    // Wait for the complete lists first: the rules of an earlier run are better than half of the new ones.
+    let synced = async { tokio::join!(services.synced(), slices.synced(), nodes.synced()) };
+    if shutdown.race(synced).await.is_none() {
+        return Ok(());
+    }
+    for family in Family::BOTH {
+        match config.cluster_cidr.get(family) {
+            Some(_) if family == Family::V4 => allow_loopback_node_ports(),
+            Some(_) => {}
+            // The cluster may have had this family before.
+            None => nft::remove(&ruleset::table(family)).await,
+        }
+    }
+    let by_service = slices.store().index("service", |slice: &EndpointSlice| {
+        slice.proxied_service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
+    });
+    let node = ThisNode::new(&config.node_name, nodes.store().get("", &config.node_name).as_deref());
+    let mut unreachable = config.peers.subscribe();
+    let tables = nft::Watch::open(config.cluster_cidr.families().map(ruleset::table))?;
+    let mut proxy = Proxy::new(config, node, services.store(), by_service);
+    proxy.on_peers(&slices.store());
+    let mut due = Instant::now();
+    loop {
+        let change = tokio::select! {
+            () = shutdown.triggered() => return Ok(()),
+            Some(change) = service_changes.next() => Some(vec![change.key]),
+            Some(change) = slice_changes.next() => Some(services_of(&change)),
+            Some(change) = node_changes.next() => Some(proxy.on_node(change.new.as_deref())),
+            Ok(()) = unreachable.changed() => Some(proxy.on_peers(&slices.store())),
+            () = tables.removed(), if proxy.tables.iter().all(Table::is_applied) => {
+                tracing::warn!("another program removed the rules of Services; restoring them");
+                proxy.tables.iter_mut().for_each(Table::forget_applied);
+                Some(Vec::new())
+            }
+            () = tokio::time::sleep_until(due), if proxy.is_dirty() => None,
+        };
+        match change {
+            Some(keys) => {
+                if !proxy.is_dirty() {
+                    due = due.max(Instant::now() + COALESCE);
+                }
+                proxy.dirty.extend(keys);
+            }
+            None => due = Instant::now() + proxy.sync(&shutdown).await,
+        }
+    }
+}
+
+/// The Services affected by a change of a slice: two if its label changed.
+fn services_of(change: &Change<EndpointSlice>) -> Vec<ObjectKey> {
+    let slices = change.old.iter().chain(&change.new);
+    slices.filter_map(|s| Some(ObjectKey::new(&s.metadata.namespace, s.proxied_service()?))).collect()
+}
+
+/// Node ports work on 127.0.0.1 only if the kernel lets such packets leave the host; `guard-loopback` keeps others out.
+fn allow_loopback_node_ports() {
+    let path = "/proc/sys/net/ipv4/conf/all/route_localnet";
+    if std::fs::read_to_string(path).is_ok_and(|value| value.trim() == "1") {
+        return;
+    }
+    if let Err(error) = std::fs::write(path, "1") {
+        tracing::info!(%error, "node ports will not work on 127.0.0.1: cannot set net.ipv4.conf.all.route_localnet");
+    }
+}
+
+struct Proxy {
+    config: Config,
+    node: ThisNode,
+    services: Store<Service>,
+    slices: Index<EndpointSlice>,
+    dirty: HashSet<ObjectKey>,
+    /// One for each address family of the cluster.
+    tables: Vec<Table>,
+    stale: BTreeSet<Stale>,
+    unanswered: BTreeSet<Stale>,
+    health: HealthPorts,
+    /// The ports to serve, each with its Service and the number of endpoints on this node.
+    health_ports: BTreeMap<u16, (ObjectKey, usize)>,
+    retry: Duration,
+}
+
+impl Proxy {
+    fn new(config: Config, node: ThisNode, services: Store<Service>, slices: Index<EndpointSlice>) -> Self {
+        let dirty = services.list().iter().map(|service| ObjectKey::of(service.as_ref())).collect();
+        let tables: Vec<Table> = config.cluster_cidr.iter().map(|cidr| Table::new(*cidr)).collect();
+        Self {
+            config,
+            node,
+            services,
+            slices,
+            dirty,
+            tables,
+            stale: BTreeSet::new(),
+            unanswered: BTreeSet::new(),
+            health: HealthPorts::default(),
+            health_ports: BTreeMap::new(),
+            retry: RETRY_MIN,
+        }
+    }
+
+    fn is_dirty(&self) -> bool {
+        !self.dirty.is_empty() || !self.tables.iter().all(Table::is_applied)
+    }
+
+    /// Returns the Services that a change of this node affects: all, if its zone or its addresses changed.
+    fn on_node(&mut self, node: Option<&Node>) -> Vec<ObjectKey> {
+        let node =
+            ThisNode { unreachable: self.node.unreachable.clone(), ..ThisNode::new(&self.config.node_name, node) };
+        if node == self.node {
+            return Vec::new();
+        }
+        self.node = node;
+        self.services.list().iter().map(|service| ObjectKey::of(service.as_ref())).collect()
+    }
+
+    /// Returns the Services with endpoints on machines that were lost or have returned.
+    fn on_peers(&mut self, slices: &Store<EndpointSlice>) -> Vec<ObjectKey> {
+        let before: Unreachable = std::mem::replace(&mut self.node.unreachable, self.config.peers.unreachable());
+        let mut affected = Vec::new();
+        for slice in slices.list() {
+            for endpoint in &slice.endpoints {
+                let Some(address) = endpoint.address() else { continue };
+                let is_lost = self.node.unreachable.includes(&endpoint.node_name, address);
+                if is_lost == before.includes(&endpoint.node_name, address) {
+                    continue;
+                }
+                affected.extend(slice.proxied_service().map(|name| ObjectKey::new(&slice.metadata.namespace, name)));
+                if is_lost && self.unanswered.len() < UNANSWERED_MAX {
+                    self.unanswered.insert(Stale::unanswered(address));
+                }
+            }
+        }
+        affected
+    }
+
+    /// Returns whether the outcome differs from the last one.
+    fn report(&self, outcome: Result<(), String>) -> bool {
+        self.config.health.send_if_modified(|health| health.replace(outcome) != *health)
+    }
+
+    /// Runs one transaction; returns the delay before the next.
+    async fn sync(&mut self, shutdown: &Shutdown) -> Duration {
+        let started = Instant::now();
+        let dirty = std::mem::take(&mut self.dirty);
+        let changed = dirty.len();
+        dirty.iter().for_each(|key| self.compute(key));
+        let script: String = self.tables.iter_mut().filter_map(Table::take_script).collect();
+        if !script.is_empty() {
+            if let Err(error) = nft::apply(&script).await {
+                let text = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
+                if self.report(Err(error.to_string())) {
+                    tracing::error!(%error, cause = text, "cannot update the rules of Services on this node; retrying");
+                }
+                metrics::FAILURES.inc();
+                self.tables.iter_mut().for_each(Table::forget_applied);
+                self.retry = (self.retry * 2).min(RETRY_MAX);
+                return self.retry;
+            }
+            self.retry = RETRY_MIN;
+            if self.report(Ok(())) {
+                // The kernel has these settings only once rules have loaded its connection tracking.
+                conntrack::raise_limits();
+            }
+            metrics::SYNC_SECONDS.observe(started.elapsed().as_secs_f64());
+            tracing::debug!(changed, bytes = script.len(), elapsed = ?started.elapsed(), "synced rules");
+        }
+        if !self.unanswered.is_empty() {
+            let unanswered = std::mem::take(&mut self.unanswered);
+            tokio::spawn(async move { conntrack::clear(&unanswered).await });
+        }
+        conntrack::clear(&std::mem::take(&mut self.stale)).await;
+        self.health.update(&self.health_ports, shutdown);
+        // On a busy cluster, rules take at most a third of the time.
+        (started.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+
+    fn compute(&mut self, key: &ObjectKey) {
+        let service = self.services.get_key(key);
+        let slices: Vec<Arc<EndpointSlice>> = match service {
+            Some(_) => self.slices.get(&format!("{}/{}", key.namespace, key.name)),
+            None => Vec::new(),
+        };
+        for table in &mut self.tables {
+            let ports = service
+                .as_ref()
+                .map(|service| compute_ports(table.family(), service, &slices, &self.node, &self.config.own_addresses));
+            self.stale.append(&mut table.set(key, ports.unwrap_or_default()));
+        }
+        self.compute_health(key, service.as_deref(), &slices);
+    }
+
+    fn compute_health(&mut self, key: &ObjectKey, service: Option<&Service>, slices: &[Arc<EndpointSlice>]) {
+        self.health_ports.retain(|_, (service, _)| service != key);
+        let Some(spec) = service.map(|service| &service.spec) else { return };
+        if self.tables.iter().any(|table| table.has_rules(key))
+            && spec.health_check_node_port != 0
+            && spec.external_traffic_policy == "Local"
+        {
+            self.health_ports.insert(
+                spec.health_check_node_port,
+                (key.clone(), crate::endpoints::count_ready_on(&self.node.name, slices)),
+            );
+        }
+    }
+}

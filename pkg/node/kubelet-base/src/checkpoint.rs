@@ -1,0 +1,216 @@
+//! Stores the node's pods on disk, with everything that they got from the API server. So after a restart or a reboot
+//! they can run even if no server is reachable. Keeping only pods whose containers still exist would not survive a
+//! reboot.
+//!
+//! Each pod has a file `<uid>.json` and a folder `<uid>` with its ConfigMaps, Secrets, tokens and Service variables.
+//! Only root can read them.
+
+use std::collections::HashSet;
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::pod::{PodExt as _, is_safe_name};
+use crate::warn_once;
+
+/// How long a pod with stored copies of its objects waits for the server after its start.
+pub const PATIENCE_WITH_KEPT: Duration = Duration::from_secs(3);
+
+/// The folder of all pods.
+pub struct Checkpoint {
+    folder: PathBuf,
+}
+
+impl Checkpoint {
+    pub fn open(folder: PathBuf) -> std::io::Result<Self> {
+        make_private(&folder)?;
+        Ok(Self { folder })
+    }
+
+    fn path(&self, uid: &str) -> PathBuf {
+        self.folder.join(format!("{uid}.json"))
+    }
+
+    /// Saves the pod. Of its status only the start time and the names of its claims are kept; the rest is read from the
+    /// runtime. Unchanged pods are not written again. A finished pod is removed, or it would run again. Returns false
+    /// if the write failed.
+    pub fn save(&self, pod: &Pod) -> bool {
+        if !is_safe_name(pod.uid()) || pod.is_mirror() {
+            return true;
+        }
+        if pod.is_terminal() {
+            self.remove(pod.uid());
+            return true;
+        }
+        let mut kept = pod.clone();
+        kept.metadata.managed_fields = None;
+        kept.metadata.resource_version = None;
+        if let Some(status) = &mut kept.status {
+            *status = k8s_openapi::api::core::v1::PodStatus {
+                start_time: status.start_time.take(),
+                resource_claim_statuses: status.resource_claim_statuses.take(),
+                extended_resource_claim_status: status.extended_resource_claim_status.take(),
+                ..Default::default()
+            };
+        }
+        let written = write_changed(&self.path(pod.uid()), &kept);
+        written.inspect_err(|error| warn_once!((), error, pod = pod.describe(), "cannot checkpoint pod")).is_ok()
+    }
+
+    pub fn remove(&self, uid: &str) {
+        if is_safe_name(uid) {
+            let _ = fs::remove_file(self.path(uid));
+            let _ = fs::remove_dir_all(self.folder.join(uid));
+        }
+    }
+
+    pub fn load(&self) -> Vec<Pod> {
+        let files = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|e| e.path());
+        files.filter(|p| p.extension().is_some_and(|e| e == "json")).filter_map(|path| read(&path)).collect()
+    }
+
+    /// Removes all pods that the server does not know.
+    pub fn retain(&self, known: &HashSet<String>) {
+        for pod in self.load() {
+            if !known.contains(pod.uid()) {
+                self.remove(pod.uid());
+            }
+        }
+    }
+
+    /// The stored objects of the pod with this uid.
+    pub fn of(&self, uid: &str) -> Option<Given> {
+        is_safe_name(uid).then(|| Given { folder: self.folder.join(uid) })
+    }
+}
+
+/// The objects, tokens and variables that a pod got from the server.
+#[derive(Clone, Debug)]
+pub struct Given {
+    folder: PathBuf,
+}
+
+impl Given {
+    /// Stores `value` under a name that is unique for the pod. Unchanged values are not written again.
+    pub fn keep<T: Serialize>(&self, name: &str, value: &T) {
+        if !is_safe_name(name) {
+            return;
+        }
+        let kept = make_private(&self.folder).and_then(|()| write_changed(&self.path(name), value));
+        if let Err(error) = kept {
+            warn_once!((), error, name, "cannot checkpoint an object of a pod");
+        }
+    }
+
+    pub fn recall<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        if is_safe_name(name) { read(&self.path(name)) } else { None }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.join(format!("{name}.json"))
+    }
+}
+
+fn make_private(folder: &Path) -> std::io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    // The folder may have been created by a version that did not restrict it.
+    fs::set_permissions(folder, fs::Permissions::from_mode(0o700))
+}
+
+/// Replaces the file atomically, unless it already has this content.
+pub fn write_changed<T: Serialize>(path: &Path, value: &T) -> std::io::Result<()> {
+    let text = serde_json::to_vec(value)?;
+    if fs::read(path).is_ok_and(|before| before == text) {
+        return Ok(());
+    }
+    let fresh = path.with_extension("tmp");
+    // A leftover of an earlier attempt may have other permissions.
+    let _ = fs::remove_file(&fresh);
+    fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?.write_all(&text)?;
+    fs::rename(&fresh, path)
+}
+
+/// `None` if the file is missing or unreadable; the latter is logged.
+pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let text = fs::read(path).ok()?;
+    let text = std::str::from_utf8(&text).map_err(serde::de::Error::custom);
+    let parsed = text.and_then(serde_json::from_str);
+    parsed.map_err(|error| tracing::warn!(path = %path.display(), %error, "skipping unreadable checkpoint")).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod(phase: &str) -> Pod {
+        let pod = json!({"metadata": {"name": "p", "uid": "u", "resourceVersion": "7"}, "status": {"phase": phase}});
+        serde_json::from_value(pod).expect("a pod")
+    }
+
+    fn mode(path: &Path) -> u32 {
+        fs::metadata(path).expect("it is there").permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn pods_are_saved_and_forgotten() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let checkpoint = Checkpoint::open(folder.path().join("c")).expect("opened");
+        checkpoint.save(&pod("Running"));
+        let loaded = checkpoint.load();
+        assert_eq!(loaded.first().map(|p| p.name().to_owned()).as_deref(), Some("p"));
+        assert_eq!(loaded.first().and_then(|p| p.metadata.resource_version.clone()), None);
+        checkpoint.retain(&HashSet::new());
+        assert!(checkpoint.load().is_empty());
+    }
+
+    #[test]
+    fn a_pod_that_ended_does_not_run_again() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let checkpoint = Checkpoint::open(folder.path().join("c")).expect("opened");
+        checkpoint.save(&pod("Running"));
+        checkpoint.save(&pod("Failed"));
+        assert!(checkpoint.load().is_empty());
+    }
+
+    #[test]
+    fn damaged_files_are_skipped() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let read_text = |text: &[u8]| {
+            let path = folder.path().join("text.json");
+            fs::write(&path, text).expect("written");
+            read::<String>(&path)
+        };
+        assert_eq!(read_text(b"\"a\"").as_deref(), Some("a"));
+        assert_eq!(read_text(b"\"\xff\""), None);
+        assert_eq!(read_text(b"\""), None);
+        assert_eq!(read::<String>(&folder.path().join("missing.json")), None);
+    }
+
+    #[test]
+    fn what_a_pod_was_given_is_for_the_owner_alone_and_goes_with_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let checkpoint = Checkpoint::open(folder.path().join("c")).expect("opened");
+        checkpoint.save(&pod("Running"));
+        let given = checkpoint.of("u").expect("a safe name");
+        assert_eq!(given.recall::<String>("secret-s"), None);
+        given.keep("secret-s", &"first");
+        given.keep("secret-s", &"second");
+        assert_eq!(given.recall::<String>("secret-s").as_deref(), Some("second"));
+        assert_eq!(mode(&folder.path().join("c/u.json")), 0o600);
+        assert_eq!(mode(&folder.path().join("c/u")), 0o700);
+        assert_eq!(mode(&folder.path().join("c/u/secret-s.json")), 0o600);
+        given.keep("../out", &"no");
+        assert!(!folder.path().join("c/out.json").exists());
+        checkpoint.remove("u");
+        assert_eq!(given.recall::<String>("secret-s"), None);
+        assert!(checkpoint.of("..").is_none());
+    }
+}

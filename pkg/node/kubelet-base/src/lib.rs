@@ -1,0 +1,20 @@
+//! The parts that the kubelet shares with its volumes, devices and images: accessors of pods, resources, watched objects,
+//! checkpoints and Events.
+//!
+//! It must not know the kubelet's workers and loops. Start reading at [`pod`].
+
+pub mod backoff;
+pub mod checkpoint;
+pub mod events;
+pub mod expansion;
+pub mod failures;
+pub mod fields;
+pub mod machine;
+pub mod names;
+pub mod objects;
+pub mod pod;
+pub mod quantities;
+pub mod reasons;
+pub mod resources;
+pub mod restores;
+pub mod turns;

@@ -1,0 +1,290 @@
+//! The ConfigMaps, Secrets, claims and volumes that pods refer to. Each has a watch of its own while a pod needs it.
+//!
+//! A node may watch exactly the claims, volumes and attachments that it may read. So a pod starts as soon as its claim
+//! is bound, while upstream's kubelet has to poll.
+
+use std::any::Any;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::informer::Informer;
+use client::{Informers, Scope};
+use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Container, EphemeralContainer, PersistentVolume, PersistentVolumeClaim, Pod, Secret,
+};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::checkpoint::{Given, PATIENCE_WITH_KEPT};
+use crate::pod::PodExt as _;
+
+/// How long a pod waits for an object before it reports a failure and retries.
+const FIRST_ANSWER: Duration = Duration::from_secs(10);
+
+#[derive(Debug, thiserror::Error)]
+pub enum ObjectError {
+    #[error("{kind} \"{name}\" not found")]
+    NotFound { kind: &'static str, name: String },
+    #[error("failed to sync {kind} cache: timed out waiting for the condition")]
+    Unavailable { kind: &'static str },
+    #[error("this node has no API server; {kind} \"{name}\" cannot be read")]
+    NoServer { kind: &'static str, name: String },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Kind {
+    ConfigMap,
+    Secret,
+    Claim,
+    Volume,
+    Attachment,
+    TrustBundle,
+    CertificateRequest,
+}
+
+impl Kind {
+    /// The name in errors and in the checkpoint.
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::ConfigMap => "configmap",
+            Self::Secret => "secret",
+            Self::Claim => "persistentvolumeclaims",
+            Self::Volume => "persistentvolumes",
+            Self::Attachment => "volumeattachments",
+            Self::TrustBundle => "clustertrustbundles",
+            Self::CertificateRequest => "podcertificaterequests",
+        }
+    }
+}
+
+type Reference = (Kind, String);
+
+/// An object's informer, whose type depends on the kind, and the task that reports its changes.
+struct Held {
+    informer: Box<dyn Any + Send>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// The objects of one pod. Dropping it ends the watches that no other pod needs.
+pub struct Objects {
+    informers: Option<Informers>,
+    given: Option<Given>,
+    since: Instant,
+    changed: Arc<Notify>,
+    held: Mutex<HashMap<Reference, Held>>,
+}
+
+impl Objects {
+    /// `changed` is notified when an object changes. Objects that were read are also stored in `given`.
+    pub fn new(informers: Option<Informers>, given: Option<Given>, changed: Arc<Notify>) -> Self {
+        Self { informers, given, since: Instant::now(), changed, held: Mutex::default() }
+    }
+
+    /// Starts watching everything that `pod` refers to, so that it is ready when containers start.
+    pub fn prefetch(&self, pod: &Pod) {
+        for (kind, name) in references(pod) {
+            match kind {
+                Kind::ConfigMap => drop(self.informer::<ConfigMap>(kind, pod.namespace(), &name)),
+                Kind::Secret => drop(self.informer::<Secret>(kind, pod.namespace(), &name)),
+                Kind::Claim => drop(self.informer::<PersistentVolumeClaim>(kind, pod.namespace(), &name)),
+                // Pods do not refer to these directly.
+                Kind::Volume | Kind::Attachment | Kind::TrustBundle | Kind::CertificateRequest => {}
+            }
+        }
+    }
+
+    pub async fn config_map(
+        &self,
+        namespace: &str,
+        name: &str,
+        optional: bool,
+    ) -> Result<Option<Arc<ConfigMap>>, ObjectError> {
+        optional_or(self.read(Kind::ConfigMap, namespace, name).await, optional)
+    }
+
+    pub async fn secret(
+        &self,
+        namespace: &str,
+        name: &str,
+        optional: bool,
+    ) -> Result<Option<Arc<Secret>>, ObjectError> {
+        optional_or(self.read(Kind::Secret, namespace, name).await, optional)
+    }
+
+    pub async fn claim(&self, namespace: &str, name: &str) -> Result<Arc<PersistentVolumeClaim>, ObjectError> {
+        self.read(Kind::Claim, namespace, name).await
+    }
+
+    pub async fn persistent_volume(&self, name: &str) -> Result<Arc<PersistentVolume>, ObjectError> {
+        self.read(Kind::Volume, "", name).await
+    }
+
+    /// Watches an existing attachment, so that its change wakes the pod.
+    pub fn follow_attachment(&self, name: &str) {
+        drop(self.informer::<VolumeAttachment>(Kind::Attachment, "", name));
+    }
+
+    /// Returns all bundles, because a source may select them by labels.
+    pub async fn trust_bundles(&self) -> Result<Vec<Arc<ClusterTrustBundle>>, ObjectError> {
+        let kind = Kind::TrustBundle.as_str();
+        let informer = self.informer_of::<ClusterTrustBundle>(Kind::TrustBundle, "", Scope::all());
+        let informer = informer.ok_or_else(|| ObjectError::NoServer { kind, name: String::new() })?;
+        let synced = tokio::time::timeout(FIRST_ANSWER, informer.synced()).await;
+        synced.map_err(|_| ObjectError::Unavailable { kind })?;
+        Ok(informer.store().list())
+    }
+
+    /// One of the node's own certificate requests, which share a single watch.
+    pub async fn certificate_request(
+        &self,
+        node: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<PodCertificateRequest>>, ObjectError> {
+        let kind = Kind::CertificateRequest.as_str();
+        let scope = Scope::all().fields(&format!("spec.nodeName={node}"));
+        let informer = self.informer_of::<PodCertificateRequest>(Kind::CertificateRequest, "", scope);
+        let informer = informer.ok_or_else(|| ObjectError::NoServer { kind, name: name.to_owned() })?;
+        let synced = tokio::time::timeout(FIRST_ANSWER, informer.synced()).await;
+        synced.map_err(|_| ObjectError::Unavailable { kind })?;
+        Ok(informer.store().get(namespace, name))
+    }
+
+    /// For requests about objects that are not watched.
+    pub fn client(&self) -> Option<&client::Client> {
+        self.informers.as_ref().map(Informers::client)
+    }
+
+    /// Reads an object from the server, or its stored copy if the server does not respond in time.
+    async fn read<T: client::Cached + Serialize>(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Arc<T>, ObjectError> {
+        let missing = || (kind.as_str(), name.to_owned());
+        let Some(informer) = self.informer::<T>(kind, namespace, name) else {
+            let (kind, name) = missing();
+            return Err(ObjectError::NoServer { kind, name });
+        };
+        let file = format!("{}-{name}", kind.as_str());
+        let given = self.given.as_ref().filter(|_| !informer.is_synced());
+        let kept = given.and_then(|given| given.recall::<T>(&file));
+        let deadline = if kept.is_some() { self.since + PATIENCE_WITH_KEPT } else { Instant::now() + FIRST_ANSWER };
+        match tokio::time::timeout_at(deadline, informer.synced()).await {
+            Ok(()) => {
+                let found = informer.store().get(namespace, name);
+                if let (Some(given), Some(found)) = (&self.given, &found) {
+                    given.keep(&file, &**found);
+                }
+                let (kind, name) = missing();
+                found.ok_or(ObjectError::NotFound { kind, name })
+            }
+            Err(_) => kept.map(Arc::new).ok_or(ObjectError::Unavailable { kind: kind.as_str() }),
+        }
+    }
+
+    fn informer<T: client::Cached>(&self, kind: Kind, namespace: &str, name: &str) -> Option<Informer<T>> {
+        self.informer_of(kind, name, Scope::object(namespace, name))
+    }
+
+    fn informer_of<T: client::Cached>(&self, kind: Kind, name: &str, scope: Scope) -> Option<Informer<T>> {
+        let informers = self.informers.as_ref()?;
+        let mut held = self.held.lock();
+        let held = held.entry((kind, name.to_owned())).or_insert_with(|| {
+            let informer = informers.get::<T>(scope);
+            let task = notify_on_change(&informer, self.changed.clone());
+            Held { informer: Box::new(informer), _task: task }
+        });
+        held.informer.downcast_ref::<Informer<T>>().cloned()
+    }
+}
+
+fn optional_or<T>(found: Result<Arc<T>, ObjectError>, optional: bool) -> Result<Option<Arc<T>>, ObjectError> {
+    match found {
+        Err(ObjectError::NotFound { .. }) if optional => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn notify_on_change<T: client::Cached>(informer: &Informer<T>, changed: Arc<Notify>) -> AbortOnDropHandle<()> {
+    let mut changes = informer.subscribe();
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        while changes.next().await.is_some() {
+            changed.notify_one();
+        }
+    }))
+}
+
+/// All ConfigMaps, Secrets and claims that the pod refers to in volumes, projected volumes, env, envFrom and pull
+/// secrets.
+pub fn references(pod: &Pod) -> BTreeSet<Reference> {
+    let mut all = BTreeSet::new();
+    let spec = pod.pod_spec();
+    for secret in spec.image_pull_secrets.iter().flatten() {
+        all.insert((Kind::Secret, secret.name.clone()));
+    }
+    for volume in spec.volumes.iter().flatten() {
+        all.extend(crate::pod::claim_of(pod, volume).map(|name| (Kind::Claim, name)));
+        if let Some(map) = &volume.config_map {
+            all.insert((Kind::ConfigMap, map.name.clone()));
+        }
+        if let Some(name) = volume.secret.as_ref().and_then(|s| s.secret_name.clone()) {
+            all.insert((Kind::Secret, name));
+        }
+        for source in volume.projected.iter().flat_map(|p| p.sources.iter().flatten()) {
+            all.extend(source.config_map.as_ref().map(|m| (Kind::ConfigMap, m.name.clone())));
+            all.extend(source.secret.as_ref().map(|s| (Kind::Secret, s.name.clone())));
+        }
+    }
+    let ephemeral = pod.ephemeral_containers().iter().map(|e: &EphemeralContainer| crate::pod::as_container(e));
+    for container in pod.all_containers().cloned().chain(ephemeral) {
+        environment_references(&container, &mut all);
+    }
+    all.retain(|(_, name)| !name.is_empty());
+    all
+}
+
+fn environment_references(container: &Container, all: &mut BTreeSet<Reference>) {
+    for source in container.env_from.iter().flatten() {
+        all.extend(source.config_map_ref.as_ref().map(|r| (Kind::ConfigMap, r.name.clone())));
+        all.extend(source.secret_ref.as_ref().map(|r| (Kind::Secret, r.name.clone())));
+    }
+    for source in container.env.iter().flatten().filter_map(|v| v.value_from.as_ref()) {
+        all.extend(source.config_map_key_ref.as_ref().map(|r| (Kind::ConfigMap, r.name.clone())));
+        all.extend(source.secret_key_ref.as_ref().map(|r| (Kind::Secret, r.name.clone())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn every_way_to_name_an_object_counts() {
+        let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": {
+            "imagePullSecrets": [{"name": "pull"}],
+            "volumes": [
+                {"name": "a", "configMap": {"name": "vol"}},
+                {"name": "b", "secret": {"secretName": "vols"}},
+                {"name": "d", "persistentVolumeClaim": {"claimName": "claim"}}, {"name": "e", "ephemeral": {}},
+                {"name": "c", "projected": {"sources": [{"secret": {"name": "ps"}}, {"configMap": {"name": "pc"}}]}},
+            ],
+            "initContainers": [{"name": "i", "envFrom": [{"secretRef": {"name": "from"}}]}],
+            "containers": [{"name": "m", "env": [
+                {"name": "X", "valueFrom": {"configMapKeyRef": {"name": "key", "key": "k"}}}]}],
+            "ephemeralContainers": [{"name": "e", "envFrom": [{"configMapRef": {"name": "debug"}}]}],
+        }}))
+        .expect("a pod");
+        let names: Vec<String> = references(&pod).into_iter().map(|(_, name)| name).collect();
+        assert_eq!(names, ["debug", "key", "pc", "vol", "from", "ps", "pull", "vols", "claim", "p-e"]);
+    }
+}

@@ -1,0 +1,8 @@
+//! The node's private containerd and its images: pulls, imports of archives, and the pause image.
+//!
+//! It must not know the kubelet's workers. Start reading at [`images`], then [`containerd`].
+
+pub mod containerd;
+pub mod images;
+pub mod import;
+pub mod pause;

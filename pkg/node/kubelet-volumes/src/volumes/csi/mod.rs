@@ -1,0 +1,269 @@
+//! Volumes of CSI drivers: staged once per node, then published for each pod, and undone in reverse.
+//!
+//! Each volume has a record beside it on disk (see [`places`]), written before the driver is called and removed once
+//! the driver has released everything. So cleaning up needs no memory: it works the same after a crash, an upgrade or a
+//! normal end. A pod disappears from the API only when its volumes are unpublished.
+
+mod attached;
+mod expand;
+mod job;
+mod places;
+mod source;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use client::Scope;
+use client::informer::Informer;
+use csi::v1;
+use csi::v1::volume_usage::Unit;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::storage::v1::CSIDriver;
+use kubelet_base::machine::FileSystem;
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::turns::Turns;
+use kubelet_base::warn_once;
+
+use self::attached::Announced;
+use self::expand::must_expand;
+use self::job::Job;
+use self::places::{Data, Places, published};
+use self::source::Source;
+use super::{
+    Backing, Failure, Folders, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
+    selinux,
+};
+use crate::drivers::{CsiHost, Driver, Drivers};
+
+pub use attached::AttachError;
+pub use source::LifecycleError;
+
+/// How often volumes are published again, for drivers that request it.
+const REPUBLISH: Duration = Duration::from_secs(60);
+const FIRST_ANSWER: Duration = Duration::from_secs(10);
+
+pub struct Csi {
+    drivers: Arc<Drivers>,
+    client: Option<client::Client>,
+    informers: Option<client::Informers>,
+    objects: OnceLock<Informer<CSIDriver>>,
+    folders: Folders,
+    places: Places,
+    node: String,
+    /// Allows one call at a time for each volume.
+    turns: Turns,
+    announced: Announced,
+}
+
+#[async_trait]
+impl VolumePlugin for Csi {
+    fn name(&self) -> &'static str {
+        "csi"
+    }
+
+    fn supports(&self, spec: &Spec<'_>) -> bool {
+        Source::of(spec, &Pod::default()).is_some()
+    }
+
+    /// A volume that is mounted with a label cannot get another.
+    fn can_be_labelled(&self, made: &Made) -> bool {
+        !made.read_only && made.path.parent().and_then(Data::load).is_none_or(|data| data.selinux_context.is_empty())
+    }
+
+    fn backing(&self) -> Backing {
+        Backing::Disk
+    }
+
+    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+        let pod = request.context.pod;
+        let mut source = Source::of(request.spec, pod).unwrap_or_default();
+        let object = self.object(&source.driver).await?;
+        source.check_lifecycle(object.as_deref()).map_err(Failure::at(Step::NewMounter))?;
+        let again = object.as_ref().and_then(|object| object.spec.requires_republish) == Some(true);
+        let made = request.made.filter(|made| !again || made.renew_at.is_some_and(|at| at > Timestamp::now()));
+        let driver = self.drivers.get(&source.driver);
+        let grows = driver.as_ref().is_ok_and(|driver| must_expand(&source, request.spec, driver));
+        if let Some(made) = made.filter(|_| !grows) {
+            return Ok(made.clone());
+        }
+        let step = if source.is_ephemeral { Step::SetUp } else { Step::MountDevice };
+        let driver = driver.map_err(Failure::at(step))?;
+        // Held until the end, because it prevents the volume from being detached.
+        let attached = self.attached(request, &source, object.as_deref()).await?;
+        let publish_context = attached.context.clone();
+        let group = pod.pod_spec().security_context.as_ref().and_then(|context| context.fs_group);
+        let group = group.filter(|_| driver.capabilities.mounts_for_group);
+        let _turn = self.turns.of(&csi::in_use(&source.driver, &source.handle)).await;
+        if object.as_ref().is_some_and(|object| object.spec.se_linux_mount == Some(true)) && !source.is_device {
+            let staged = Data::load(&self.places.staged(&source.driver, &source.handle));
+            let wanted = selinux::mount_context(pod, &request.spec.volume.name);
+            source.mount_with(selinux::agree(wanted, staged.map(|data| data.selinux_context))?);
+        }
+        let job = Job { request, source, object, driver, publish_context, group };
+        let staging = self.stage(&job).await?;
+        let path = match made {
+            Some(made) => made.path.clone(),
+            None => self.publish(&job, staging.as_deref()).await?,
+        };
+        self.expand(&job, staging.as_deref(), &path).await?;
+        let renew_at = again.then(|| Timestamp::now() + REPUBLISH);
+        Ok(Made { path, read_only: job.source.read_only, renew_at })
+    }
+
+    async fn tear_down(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
+        let data_folder =
+            if remains.is_device { self.places.device_data(&remains.name) } else { remains.folder.clone() };
+        // Only the pod's own record is left.
+        let Some(data) = Data::load(&data_folder) else { return forget(remains) };
+        let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
+        let driver = self.drivers.get(&data.driver_name)?;
+        let target = self.target(remains.is_device, &remains.folder, &remains.name, remains.uid);
+        let request =
+            v1::NodeUnpublishVolumeRequest { volume_id: data.volume_handle.clone(), target_path: driver.path(&target) };
+        driver.node.unpublish(request).await?;
+        if data.volume_lifecycle_mode != "Ephemeral" && !self.is_used(remains, &data) {
+            let staged = if remains.is_device {
+                self.places.staged_device(&remains.name)
+            } else {
+                self.places.staged(&data.driver_name, &data.volume_handle)
+            };
+            match unstage(&driver, &data, &staged, remains.is_device).await {
+                // The pod may go. The record keeps the volume attached until a later call succeeds.
+                Err(_) if !remains.is_device => self.drivers.retry_unstaging(),
+                outcome => outcome?,
+            }
+            if remains.is_device {
+                Data::remove(&data_folder).map_err(io_error("forgetting the volume"))?;
+            }
+        }
+        // The last step, so that everything before it is retried after a failure.
+        forget(remains)?;
+        self.drivers.in_use.change();
+        Ok(())
+    }
+
+    async fn usage(&self, path: &Path) -> Option<FileSystem> {
+        let data = Data::load(path.parent()?)?;
+        let driver = self.drivers.get(&data.driver_name).ok().filter(|driver| driver.capabilities.has_stats)?;
+        let request = v1::NodeGetVolumeStatsRequest {
+            volume_id: data.volume_handle,
+            volume_path: driver.path(path),
+            staging_target_path: String::new(),
+        };
+        let told = driver.node.stats(request).await.ok()?;
+        let of = |unit: Unit| told.usage.iter().find(|usage| usage.unit() == unit).copied().unwrap_or_default();
+        let (bytes, inodes) = (of(Unit::Bytes), of(Unit::Inodes));
+        let count = |number: i64| u64::try_from(number).unwrap_or(0);
+        Some(FileSystem {
+            capacity: count(bytes.total),
+            available: count(bytes.available),
+            inodes: count(inodes.total),
+            inodes_free: count(inodes.available),
+        })
+    }
+
+    fn in_use(&self) -> Vec<String> {
+        let published = published(self.folders.all_pods(), None).into_values();
+        let all = published
+            .chain(self.places.all_staged().into_iter().map(|(_, data)| data))
+            .chain(self.places.all_devices());
+        let lasting = all.filter(|data| data.volume_lifecycle_mode != "Ephemeral");
+        let names = lasting.map(|data| csi::in_use(&data.driver_name, &data.volume_handle));
+        names.chain(self.announced.names()).collect()
+    }
+
+    /// A crash or a failed call may have left volumes staged that no pod uses any more.
+    async fn undo_rests(&self, name: &str) {
+        let Ok(driver) = self.drivers.get(name) else { return };
+        for (folder, data) in self.places.staged_by(name) {
+            let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
+            let mut used = published(self.folders.all_pods(), None).into_values();
+            // The last pod may have released the volume while this waited for its turn.
+            if Data::load(&folder).is_none() || used.any(|other| other.is_same_volume(&data)) {
+                continue;
+            }
+            if let Err(error) = unstage(&driver, &data, &folder, false).await {
+                warn_once!(
+                    &data.volume_handle,
+                    error,
+                    driver = name,
+                    volume = data.volume_handle,
+                    "cannot unstage volume, retrying"
+                );
+                self.drivers.retry_unstaging();
+            }
+            self.drivers.in_use.change();
+        }
+    }
+}
+
+impl Csi {
+    pub fn new(host: &CsiHost, folders: Folders) -> Self {
+        Self {
+            drivers: host.drivers.clone(),
+            client: host.client.clone(),
+            informers: host.informers.clone(),
+            objects: OnceLock::new(),
+            folders,
+            places: Places::new(&host.root_dir),
+            node: host.node_name.clone(),
+            turns: Turns::default(),
+            announced: Announced::default(),
+        }
+    }
+
+    /// The driver's CSIDriver object, which is optional.
+    async fn object(&self, driver: &str) -> Result<Option<Arc<CSIDriver>>, Failure> {
+        let Some(informers) = &self.informers else { return Ok(None) };
+        let objects = self.objects.get_or_init(|| informers.get(Scope::all()));
+        let synced = tokio::time::timeout(FIRST_ANSWER, objects.synced()).await;
+        synced.map_err(|_| VolumeError::DriversNotSynced)?;
+        Ok(objects.store().get("", driver))
+    }
+
+    fn target(&self, is_device: bool, folder: &Path, volume: &str, uid: &str) -> PathBuf {
+        if is_device { self.places.published_device(volume, uid) } else { folder.join("mount") }
+    }
+
+    /// Whether another pod on the node uses the volume.
+    fn is_used(&self, remains: &Remains<'_>, data: &Data) -> bool {
+        if !remains.is_device {
+            let all = published(self.folders.all_pods(), None);
+            return all.iter().any(|(folder, other)| *folder != remains.folder && other.is_same_volume(data));
+        }
+        let pods = std::fs::read_dir(self.folders.all_pods()).into_iter().flatten().flatten();
+        let links = pods.map(|pod| self.folders.device(&pod.file_name().to_string_lossy(), "csi", &remains.name));
+        links.into_iter().any(|link| link != remains.folder && link.is_symlink())
+    }
+}
+
+/// Removes the record that the pod uses the volume.
+fn forget(remains: &Remains<'_>) -> Result<(), VolumeError> {
+    let forgotten = if remains.is_device {
+        gone_is_fine(std::fs::remove_file(&remains.folder))
+    } else {
+        Data::remove(&remains.folder)
+    };
+    forgotten.map_err(io_error("forgetting the volume"))
+}
+
+async fn unstage(driver: &Driver, data: &Data, folder: &Path, is_device: bool) -> Result<(), VolumeError> {
+    let path = if is_device { folder.to_owned() } else { folder.join("globalmount") };
+    if driver.capabilities.stages {
+        let volume_id = data.volume_handle.clone();
+        let request = v1::NodeUnstageVolumeRequest { volume_id, staging_target_path: driver.path(&path) };
+        driver.node.unstage(request).await?;
+    }
+    forget_staged(&path, folder)
+}
+
+/// Removes a staging path and the `folder` with its record. For a device, both are the same.
+fn forget_staged(path: &Path, folder: &Path) -> Result<(), VolumeError> {
+    // Fails if the folder is not empty, because the driver may have left its mount.
+    gone_is_fine(std::fs::remove_dir(path)).map_err(io_error(format!("removing {}", path.display())))?;
+    let forgotten = Data::remove(folder).and_then(|()| gone_is_fine(std::fs::remove_dir(folder)));
+    forgotten.map_err(io_error("forgetting the volume"))
+}

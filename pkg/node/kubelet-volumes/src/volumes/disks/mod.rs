@@ -1,0 +1,224 @@
+//! Volumes on separate disks: attached and mounted once per node, then bind-mounted for each pod.
+//!
+//! A pod's disk is recorded before anything is done with it, and the record is removed after everything is undone. So
+//! cleaning up also works after a crash.
+
+pub mod fc;
+pub mod file_system;
+pub mod iscsi;
+mod scsi;
+
+use std::io;
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use kubelet_base::checkpoint::{read, write_changed};
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::turns::{Turn, Turns};
+use rustix::mount::UnmountFlags;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::file_system::Mounting;
+use super::mount_table::{is_mounted, unmount_below};
+use super::ownership::Group;
+use super::tools::Tools;
+use super::unseen::bind_for_pod;
+use super::{
+    Backing, Failure, Folders, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
+    link_device,
+};
+
+/// A disk as identified by a volume.
+#[async_trait]
+pub trait Disk: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Upstream's name of the volume type, without `kubernetes.io/`.
+    const TYPE: &'static str;
+
+    /// The mount point on the node, below the folder of the volume type.
+    fn place(&self) -> PathBuf;
+
+    /// Operations on disks with the same key run one at a time.
+    fn turn(&self) -> String;
+
+    /// Attaches the disk, if necessary, and returns its device.
+    async fn attach(&self, tools: &dyn Tools) -> Result<PathBuf, VolumeError>;
+
+    /// Detaches the disk. `others` are the disks of this type that pods still use.
+    async fn detach(&self, tools: &dyn Tools, others: &[Self]) -> Result<(), VolumeError>;
+}
+
+/// The plugin for one type of disk.
+pub struct Disks<D> {
+    folders: Folders,
+    tools: Arc<dyn Tools>,
+    turns: Turns,
+    of: PhantomData<fn(D)>,
+}
+
+/// A disk's file system, mounted on the node. It cannot be unmounted before this is dropped.
+pub struct Staged {
+    pub path: PathBuf,
+    _turn: Turn,
+}
+
+impl<D: Disk> Disks<D> {
+    pub fn new(folders: Folders, tools: Arc<dyn Tools>) -> Self {
+        Self { folders, tools, turns: Turns::default(), of: PhantomData }
+    }
+
+    fn record(&self, uid: &str, volume: &str) -> PathBuf {
+        self.folders.plugin(D::TYPE).join("pods").join(uid).join(format!("{volume}.json"))
+    }
+
+    /// Mounts the disk on the node for the pod of the request, unless it is already mounted.
+    pub async fn stage(
+        &self,
+        request: &Request<'_>,
+        disk: &D,
+        fs_type: &str,
+        read_only: bool,
+    ) -> Result<Staged, Failure> {
+        let turn = self.turns.of(&disk.turn()).await;
+        std::fs::create_dir_all(&request.folder).map_err(io_error("making the mount point"))?;
+        self.write_down(request, disk)?;
+        let path = self.folders.plugin(D::TYPE).join(disk.place());
+        if is_mounted(&path) {
+            return Ok(Staged { path, _turn: turn });
+        }
+        let device = disk.attach(&*self.tools).await.map_err(Failure::at(Step::Attach))?;
+        std::fs::create_dir_all(&path).map_err(io_error("making the mount point"))?;
+        let mut options = request.spec.mount_options().to_vec();
+        options.extend(read_only.then(|| "ro".to_owned()));
+        let mounting = Mounting { device, at: path.clone(), fs_type: fs_type.to_owned(), options };
+        let tools = self.tools.clone();
+        // Run this to the end even if the pod is gone, because an interrupted mkfs leaves a broken file system.
+        let mounted = request.threads.finish(async move { mounting.run(&*tools).await.map(|()| turn) });
+        let turn = mounted.await.map_err(Failure::at(Step::MountDevice))?;
+        Ok(Staged { path, _turn: turn })
+    }
+
+    /// Links the block device at the path of the request.
+    async fn link(&self, request: &Request<'_>, disk: &D) -> Result<(), Failure> {
+        let _turn = self.turns.of(&disk.turn()).await;
+        // After a crash the link leads to the record, so it must be created first.
+        if !request.folder.is_symlink() {
+            link_device(Path::new("pending"), &request.folder).map_err(io_error("linking the device"))?;
+        }
+        self.write_down(request, disk)?;
+        let device = disk.attach(&*self.tools).await.map_err(Failure::at(Step::SetUpDevice))?;
+        Ok(link_device(&device, &request.folder).map_err(io_error("linking the device"))?)
+    }
+
+    fn write_down(&self, request: &Request<'_>, disk: &D) -> Result<(), VolumeError> {
+        let record = self.record(request.context.pod.uid(), request.spec.name());
+        let folder = record.parent().map_or(Ok(()), std::fs::create_dir_all);
+        folder.and_then(|()| write_changed(&record, disk)).map_err(io_error("writing down the volume"))
+    }
+
+    /// Releases the disk for one pod, and detaches it if no other pod uses it.
+    pub async fn let_go(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
+        let record = self.record(remains.uid, &remains.name);
+        let Some(disk) = read::<D>(&record) else { return Ok(()) };
+        let _turn = self.turns.of(&disk.turn()).await;
+        let folder = remains.folder.clone();
+        let is_device = remains.is_device;
+        blocking("letting go of the volume", move || {
+            if is_device { gone_is_fine(std::fs::remove_file(folder)) } else { unmount_below(&folder) }
+        })
+        .await?;
+        let others = self.others(&record);
+        if !others.iter().any(|other| other.place() == disk.place()) {
+            let staged = self.folders.plugin(D::TYPE).join(disk.place());
+            blocking("unmounting the disk", move || unstage(&staged)).await?;
+            disk.detach(&*self.tools, &others).await?;
+        }
+        gone_is_fine(std::fs::remove_file(&record)).map_err(io_error("forgetting the volume"))?;
+        // Fails if the pod still has other disks.
+        let _ = record.parent().map(std::fs::remove_dir);
+        Ok(())
+    }
+
+    /// The disks in all records except this one.
+    fn others(&self, record: &Path) -> Vec<D> {
+        let entries =
+            |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        let all = entries(self.folders.plugin(D::TYPE).join("pods")).flat_map(entries);
+        all.filter(|path| path != record).filter_map(|path| read(&path)).collect()
+    }
+}
+
+/// Unmounts without `DETACH`, so that all data is written before the device disappears.
+fn unstage(path: &Path) -> io::Result<()> {
+    while is_mounted(path) {
+        rustix::mount::unmount(path, UnmountFlags::empty())?;
+    }
+    gone_is_fine(std::fs::remove_dir(path))
+}
+
+/// Runs on a blocking thread, which may hang with the storage.
+async fn blocking(what: &str, work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), VolumeError> {
+    let thread = tokio::task::spawn_blocking(work);
+    thread.await.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(io_error(what))
+}
+
+/// A network disk, with the parameters of its volume.
+pub struct Remote<D> {
+    pub disk: D,
+    pub fs_type: Option<String>,
+    pub read_only: bool,
+}
+
+/// Disk types that are accessed over a network.
+#[async_trait]
+pub trait FromNetwork: Disk {
+    fn is_meant(spec: &Spec<'_>) -> bool;
+
+    async fn find(request: &Request<'_>) -> Result<Remote<Self>, VolumeError>;
+}
+
+#[async_trait]
+impl<D: FromNetwork> VolumePlugin for Disks<D> {
+    fn name(&self) -> &'static str {
+        D::TYPE
+    }
+
+    fn supports(&self, spec: &Spec<'_>) -> bool {
+        D::is_meant(spec)
+    }
+
+    fn backing(&self) -> Backing {
+        Backing::Disk
+    }
+
+    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+        if let Some(made) = request.made {
+            return Ok(made.clone());
+        }
+        let Remote { disk, fs_type, read_only } = D::find(request).await.map_err(Failure::at(Step::NewMounter))?;
+        let made = Made { path: request.folder.clone(), read_only, ..Made::default() };
+        if request.spec.is_device() {
+            self.link(request, &disk).await?;
+            return Ok(made);
+        }
+        if is_mounted(&made.path) {
+            return Ok(made);
+        }
+        let fs_type = fs_type.filter(|name| !name.is_empty());
+        let fs_type = fs_type.as_deref().unwrap_or(file_system::TYPE_DEFAULT);
+        let staged = self.stage(request, &disk, fs_type, read_only).await?;
+        let group = Group::of(request.context.pod, false).filter(|_| !read_only);
+        let (from, at) = (staged.path.clone(), made.path.clone());
+        request.threads.run(move || bind_for_pod(&from, &at, group)).await?;
+        Ok(made)
+    }
+
+    async fn tear_down(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
+        self.let_go(remains).await
+    }
+}
+
+#[cfg(test)]
+mod tests;

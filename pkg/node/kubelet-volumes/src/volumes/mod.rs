@@ -1,0 +1,252 @@
+//! The volumes of pods: mounted before the containers start, kept up to date, and removed with the pod.
+//!
+//! Start reading at [`PodVolumes`], which each pod's worker owns, and at [`VolumePlugin`], which each volume type
+//! implements.
+
+pub mod atomic_writer;
+mod certificates;
+mod container;
+mod csi;
+mod disks;
+mod downward;
+mod empty_dir;
+mod error;
+mod folders;
+mod from_api;
+mod growth;
+mod host_path;
+mod image;
+mod local;
+pub mod mount_table;
+mod nfs;
+mod ownership;
+mod payload;
+mod pod;
+mod selinux;
+mod spec;
+mod subpath;
+pub mod tokens;
+mod tools;
+mod trust;
+mod unseen;
+mod usage;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::checkpoint::Given;
+use kubelet_base::events::Events;
+use kubelet_base::fields::NodeResources;
+use kubelet_base::machine::FileSystem;
+use kubelet_base::machine::NodeView;
+use kubelet_base::objects::Objects;
+use parking_lot::Mutex;
+
+pub use self::csi::Csi;
+pub use container::{mount_statuses, wants_recursive_read_only};
+pub use error::gone_is_fine;
+pub(crate) use error::io_error;
+pub use error::{Failure, Step, VolumeError};
+pub use folders::Folders;
+pub use image::fault as image_fault;
+pub use pod::{Part, PodVolumes, Troubles};
+pub use selinux::has_selinux;
+pub use spec::Spec;
+pub use subpath::open_file_inside;
+pub use usage::Claimed;
+
+/// The inputs for setting up a pod's volumes.
+pub struct Context<'a> {
+    pub pod: &'a Pod,
+    pub plugins: &'a Plugins,
+    pub objects: &'a Objects,
+    pub tokens: &'a tokens::Tokens,
+    pub events: &'a Events,
+    /// Objects stored from earlier responses, for when no server responds.
+    pub given: Option<&'a Given>,
+    pub resources: &'a NodeResources,
+    /// `None` until the server has sent the Node.
+    pub node: &'a (dyn Fn() -> Option<NodeView> + Sync),
+    pub pod_ips: &'a [String],
+    pub host_ips: &'a [String],
+}
+
+/// A volume that is ready for containers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Made {
+    pub path: PathBuf,
+    /// Overrides the containers' own setting.
+    pub read_only: bool,
+    /// The time at which the content must be renewed, if ever.
+    pub renew_at: Option<Timestamp>,
+}
+
+/// A request to a plugin to set up one volume of one pod.
+pub struct Request<'a> {
+    pub context: &'a Context<'a>,
+    pub spec: &'a Spec<'a>,
+    /// The volume's own folder, which may not exist yet. For a block device, the link to it.
+    pub folder: PathBuf,
+    /// The result of the previous call, if there is one since the kubelet's start and nothing has failed since.
+    pub made: Option<&'a Made>,
+    pub threads: &'a pod::Threads,
+}
+
+/// A pod's volume as found on disk.
+pub struct Remains<'a> {
+    pub uid: &'a str,
+    /// Equals [`Spec::name`].
+    pub name: String,
+    pub folder: PathBuf,
+    pub is_device: bool,
+}
+
+/// The place where the content of a volume lives. It decides how the volume can be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backing {
+    /// This node: the pod's own files, or existing files of the node.
+    Node,
+    /// A file system that other pods may use too.
+    FileSystem,
+    /// A disk that other pods may use too, and that containers can also get as a bare device.
+    Disk,
+}
+
+impl Backing {
+    pub fn takes_mount_options(self) -> bool {
+        self != Self::Node
+    }
+
+    pub fn has_devices(self) -> bool {
+        self == Self::Disk
+    }
+
+    /// Shared volumes are released as soon as the pod has ended, all others when it is deleted.
+    pub fn is_shared(self) -> bool {
+        self != Self::Node
+    }
+}
+
+/// One type of volume.
+#[async_trait]
+pub trait VolumePlugin: Send + Sync {
+    /// Upstream's name without `kubernetes.io/`. It is part of paths.
+    fn name(&self) -> &'static str;
+
+    fn supports(&self, spec: &Spec<'_>) -> bool;
+
+    fn backing(&self) -> Backing {
+        Backing::Node
+    }
+
+    /// Whether the files may get the pod's SELinux label.
+    fn can_be_labelled(&self, made: &Made) -> bool {
+        !(self.backing().is_shared() && made.read_only)
+    }
+
+    /// Sets up or updates the volume. Called on every sync of the pod.
+    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure>;
+
+    /// Releases everything except the volume's folder, which the caller unmounts and removes afterwards.
+    async fn tear_down(&self, _remains: &Remains<'_>) -> Result<(), VolumeError> {
+        Ok(())
+    }
+
+    /// The usage of the volume at `path`, if the kernel's numbers do not apply.
+    async fn usage(&self, _path: &Path) -> Option<FileSystem> {
+        None
+    }
+
+    /// The volumes that must stay attached to the node, as named in its status.
+    fn in_use(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Releases the volumes of a driver that are staged although no pod uses them.
+    async fn undo_rests(&self, _driver: &str) {}
+}
+
+/// All volume types of this node.
+pub struct Plugins {
+    pub folders: Folders,
+    certificates: certificates::Certificates,
+    all: Vec<Box<dyn VolumePlugin>>,
+    /// Volumes that only a single pod may use, with that pod's uid.
+    taken: Mutex<HashMap<String, String>>,
+    known: usage::Known,
+}
+
+impl Plugins {
+    pub fn new(folders: Folders) -> Self {
+        let tools: Arc<dyn tools::Tools> = Arc::new(tools::Installed);
+        let mut all: Vec<Box<dyn VolumePlugin>> = vec![
+            Box::new(empty_dir::EmptyDir),
+            Box::new(host_path::HostPath),
+            Box::new(image::Image),
+            Box::new(local::Local::new(folders.clone(), tools.clone())),
+            Box::new(disks::Disks::<disks::iscsi::Iscsi>::new(folders.clone(), tools.clone())),
+            Box::new(disks::Disks::<disks::fc::Fc>::new(folders.clone(), tools.clone())),
+            Box::new(nfs::Nfs(tools.clone())),
+        ];
+        all.extend(from_api::TYPES.iter().map(|of| Box::new(from_api::FromApi(of)) as Box<dyn VolumePlugin>));
+        let certificates = certificates::Certificates::new(tools);
+        Self { folders, certificates, all, taken: Mutex::default(), known: usage::Known::default() }
+    }
+
+    #[must_use]
+    pub fn with(mut self, plugin: impl VolumePlugin + 'static) -> Self {
+        self.all.push(Box::new(plugin));
+        self
+    }
+
+    /// Releases the volumes of a driver that are staged although no pod uses them.
+    pub async fn undo_rests(&self, driver: &str) {
+        for plugin in &self.all {
+            plugin.undo_rests(driver).await;
+        }
+    }
+
+    /// The volumes that must stay attached to the node, without duplicates.
+    pub fn in_use(&self) -> BTreeSet<String> {
+        self.all.iter().flat_map(|plugin| plugin.in_use()).collect()
+    }
+
+    /// Reserves a volume that only a single pod may use. Returns false if another pod has it.
+    fn take(&self, volume: &str, uid: &str) -> bool {
+        self.taken.lock().entry(volume.to_owned()).or_insert_with(|| uid.to_owned()) == uid
+    }
+
+    fn give_back(&self, uid: &str) {
+        self.taken.lock().retain(|_, holder| holder != uid);
+        self.known.forget(uid);
+        self.certificates.forget(uid);
+    }
+
+    fn find(&self, spec: &Spec<'_>) -> Option<&dyn VolumePlugin> {
+        self.all.iter().map(AsRef::as_ref).find(|plugin| plugin.supports(spec))
+    }
+
+    fn named(&self, name: &str) -> Option<&dyn VolumePlugin> {
+        self.all.iter().map(AsRef::as_ref).find(|plugin| plugin.name() == name)
+    }
+}
+
+/// Points `link` at a device, which may not exist yet.
+fn link_device(device: &Path, link: &Path) -> io::Result<()> {
+    if std::fs::read_link(link).is_ok_and(|target| target == device) {
+        return Ok(());
+    }
+    if let Some(parent) = link.parent() {
+        std::fs::create_dir_all(parent)?;
+    }
+    let _ = std::fs::remove_file(link);
+    std::os::unix::fs::symlink(device, link)
+}
+
+/// The files of a volume: relative path → content and mode.
+pub type Files = BTreeMap<String, atomic_writer::File>;

@@ -1,0 +1,117 @@
+//! The usage of claims' volumes, for the summary and the metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use kubelet_base::machine::{FileSystem, file_system};
+use parking_lot::Mutex;
+
+use super::{Made, Plugins, Spec, VolumePlugin};
+
+/// Storage that does not respond within this time is left out.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A claim's volume in a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claimed {
+    pub uid: String,
+    /// The pod's name for the volume.
+    pub volume: String,
+    pub namespace: String,
+    pub claim: String,
+    pub path: PathBuf,
+    plugin: &'static str,
+}
+
+/// All claims' volumes, by the pod's uid and the volume's name.
+#[derive(Debug, Default)]
+pub struct Known {
+    all: Mutex<BTreeMap<(String, String), Claimed>>,
+    /// Paths that are being measured. One that hangs is not measured again.
+    busy: Arc<Mutex<BTreeSet<PathBuf>>>,
+}
+
+impl Known {
+    pub fn note(&self, uid: &str, spec: &Spec<'_>, plugin: &dyn VolumePlugin, made: &Made) {
+        let Some(persistent) = spec.persistent.as_ref().filter(|_| !spec.is_device()) else { return };
+        let claim = &persistent.claim.metadata;
+        let claimed = Claimed {
+            uid: uid.to_owned(),
+            volume: spec.volume.name.clone(),
+            namespace: claim.namespace.clone().unwrap_or_default(),
+            claim: claim.name.clone().unwrap_or_default(),
+            path: made.path.clone(),
+            plugin: plugin.name(),
+        };
+        self.all.lock().insert((claimed.uid.clone(), claimed.volume.clone()), claimed);
+    }
+
+    pub fn forget(&self, uid: &str) {
+        self.all.lock().retain(|(of, _), _| of != uid);
+    }
+
+    /// Asks the kernel, on a thread that may hang.
+    pub async fn measure(&self, path: PathBuf) -> Option<FileSystem> {
+        if !self.busy.lock().insert(path.clone()) {
+            return None;
+        }
+        let busy = self.busy.clone();
+        let thread = tokio::task::spawn_blocking(move || {
+            let found = file_system(&path);
+            busy.lock().remove(&path);
+            found
+        });
+        tokio::time::timeout(PATIENCE, thread).await.ok()?.ok()?
+    }
+}
+
+impl Plugins {
+    /// The usage of all claims' volumes on the node.
+    pub async fn usage(&self) -> Vec<(Claimed, FileSystem)> {
+        let all: Vec<Claimed> = self.known.all.lock().values().cloned().collect();
+        let measured = join_all(all.into_iter().map(|claimed| async move {
+            let plugin = self.named(claimed.plugin)?;
+            let told = tokio::time::timeout(PATIENCE, plugin.usage(&claimed.path)).await.ok()?;
+            let found = match told {
+                Some(told) => told,
+                None => self.known.measure(claimed.path.clone()).await?,
+            };
+            Some((claimed, found))
+        }));
+        measured.await.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::spec::Persistent;
+    use super::super::{Folders, host_path::HostPath};
+    use super::*;
+
+    #[tokio::test]
+    async fn volumes_of_claims_are_measured_while_a_pod_has_them() {
+        let root = tempfile::tempdir().expect("a folder");
+        let plugins = Plugins::new(Folders::new(root.path()));
+        let volume =
+            serde_json::from_value(json!({"name": "data", "persistentVolumeClaim": {"claimName": "c"}})).expect("one");
+        let claim = json!({"metadata": {"name": "c", "namespace": "n"}});
+        let claim = Arc::new(serde_json::from_value(claim).expect("a claim"));
+        let persistent = Some(Persistent { claim, volume: Arc::default(), read_only: false });
+        let made = Made { path: root.path().to_owned(), ..Made::default() };
+        plugins.known.note("u", &Spec { volume: &volume, persistent }, &HostPath, &made);
+        plugins.known.note("u", &Spec { volume: &volume, persistent: None }, &HostPath, &made);
+        let usage = plugins.usage().await;
+        let (claimed, found) = usage.first().expect("one volume");
+        assert_eq!((usage.len(), claimed.volume.as_str(), claimed.claim.as_str()), (1, "data", "c"));
+        assert!(found.capacity > 0 && found.capacity >= found.available);
+        plugins.known.busy.lock().insert(root.path().to_owned());
+        assert!(plugins.usage().await.is_empty(), "one that hangs is asked again");
+        plugins.known.forget("u");
+        assert!(plugins.known.all.lock().is_empty());
+    }
+}

@@ -1,0 +1,226 @@
+//! The node's own admission check of a pod that is bound to it: resources, ports, node affinity and more.
+
+use std::sync::Arc;
+
+use component_helpers::scheduling::matches_node;
+use cri::v1;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::machine::NodeView;
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::reasons::PodFailure;
+use kubelet_base::resources;
+
+/// Returns upstream's reason and message if the pod cannot run beside `others`.
+pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &NodeView) -> Result<(), PodFailure> {
+    fits(pod, others, node)?;
+    if !matches_node(pod.pod_spec(), &node.name, &node.labels) {
+        return Err(predicate("NodeAffinity"));
+    }
+    if ports_conflict(pod, others) {
+        return Err(predicate("NodePorts"));
+    }
+    check_sysctls(pod)?;
+    if let Some(os) = pod.pod_spec().os.as_ref().filter(|os| os.name != "linux") {
+        let message = format!("Failed to admit pod as the OS field doesn't match node OS: {}", os.name);
+        return Err(PodFailure::new("PodOSNotSupported", message));
+    }
+    Ok(())
+}
+
+/// Rejects a pod that must not get the image's supplementary groups if the runtime cannot guarantee that.
+pub fn check_groups(pod: &Pod, runtime: &v1::StatusResponse) -> Result<(), PodFailure> {
+    if !wants_strict_groups(pod) || runtime.features.is_some_and(|f| f.supplemental_groups_policy) {
+        return Ok(());
+    }
+    let message = "SupplementalGroupsPolicy=Strict is not supported in this node".to_owned();
+    Err(PodFailure::new("SupplementalGroupsPolicyNotSupported", message))
+}
+
+pub fn wants_strict_groups(pod: &Pod) -> bool {
+    let security = pod.pod_spec().security_context.as_ref();
+    security.and_then(|s| s.supplemental_groups_policy.as_deref()) == Some("Strict")
+}
+
+/// The reason for rejecting pods while the machine is shutting down.
+pub fn going_down() -> PodFailure {
+    let message = "Pod was rejected as the node is shutting down.".to_owned();
+    PodFailure::new("NodeShutdown", message)
+}
+
+fn predicate(name: &str) -> PodFailure {
+    PodFailure::new(name, format!("Predicate {name} failed"))
+}
+
+/// Whether the requested resources are free.
+pub fn fits(pod: &Pod, others: &[Arc<Pod>], node: &NodeView) -> Result<(), PodFailure> {
+    let short = |resource: &str, requested: i64, used: i64, capacity: i64| {
+        let message = format!(
+            "Node didn't have enough resource: {resource}, requested: {requested}, used: {used}, capacity: {capacity}"
+        );
+        Err(PodFailure::new(&format!("OutOf{resource}"), message))
+    };
+    let count = i64::try_from(others.len()).unwrap_or(i64::MAX);
+    if count >= i64::from(node.max_pods) {
+        return short("pods", 1, count, i64::from(node.max_pods));
+    }
+    let capacity = |name: &str| match name {
+        "cpu" => node.allocatable.cpu_milli,
+        "memory" => node.allocatable.memory,
+        _ => node.allocatable.ephemeral_storage,
+    };
+    for name in ["cpu", "memory", "ephemeral-storage"] {
+        let scale = if name == "cpu" { 1 } else { 1000 };
+        let of = |pod: &Pod| resources::pod_request_milli(pod.pod_spec(), name) / scale;
+        let (requested, used) = (of(pod), others.iter().map(|p| of(p)).sum::<i64>());
+        if requested > 0 && requested + used > capacity(name) {
+            return short(name, requested, used, capacity(name));
+        }
+    }
+    Ok(())
+}
+
+/// Kernel parameters that affect only the pod itself.
+const SAFE_SYSCTLS: [&str; 12] = [
+    "kernel.shm_rmid_forced",
+    "net.ipv4.ip_local_port_range",
+    "net.ipv4.tcp_syncookies",
+    "net.ipv4.ping_group_range",
+    "net.ipv4.ip_unprivileged_port_start",
+    "net.ipv4.ip_local_reserved_ports",
+    "net.ipv4.tcp_keepalive_time",
+    "net.ipv4.tcp_fin_timeout",
+    "net.ipv4.tcp_keepalive_intvl",
+    "net.ipv4.tcp_keepalive_probes",
+    "net.ipv4.tcp_rmem",
+    "net.ipv4.tcp_wmem",
+];
+
+fn check_sysctls(pod: &Pod) -> Result<(), PodFailure> {
+    let sysctls = pod.pod_spec().security_context.as_ref().and_then(|s| s.sysctls.as_ref());
+    for sysctl in sysctls.into_iter().flatten() {
+        let name = sysctl.name.replace('/', ".");
+        let refusal = if !SAFE_SYSCTLS.contains(&name.as_str()) {
+            "not allowlisted"
+        } else if pod.host_network() && name.starts_with("net.") {
+            "not allowed with host net enabled"
+        } else {
+            continue;
+        };
+        let message = format!("forbidden sysctl: {:?} {refusal}", sysctl.name);
+        return Err(PodFailure::new("SysctlForbidden", message));
+    }
+    Ok(())
+}
+
+/// The host ports as (protocol, address, port).
+fn host_ports(pod: &Pod) -> Vec<(String, String, i32)> {
+    let spec = pod.pod_spec();
+    let ports = spec
+        .containers
+        .iter()
+        .chain(spec.init_containers.iter().flatten().filter(|c| kubelet_base::pod::is_sidecar(c)));
+    ports
+        .flat_map(|c| c.ports.iter().flatten())
+        .filter_map(|port| {
+            let number = port.host_port.filter(|p| *p > 0)?;
+            let address = port.host_ip.clone().filter(|ip| !ip.is_empty()).unwrap_or_else(|| "0.0.0.0".to_owned());
+            Some((port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), address, number))
+        })
+        .collect()
+}
+
+fn ports_conflict(pod: &Pod, others: &[Arc<Pod>]) -> bool {
+    let wanted = host_ports(pod);
+    let taken: Vec<_> = others.iter().flat_map(|p| host_ports(p)).collect();
+    let clash = |a: &(String, String, i32), b: &(String, String, i32)| {
+        a.0 == b.0 && a.2 == b.2 && (a.1 == b.1 || a.1 == "0.0.0.0" || b.1 == "0.0.0.0")
+    };
+    wanted.iter().any(|w| taken.iter().any(|t| clash(w, t)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use kubelet_base::machine::Resources;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(spec: Value) -> Pod {
+        serde_json::from_value(json!({ "spec": spec })).expect("a pod")
+    }
+
+    fn judge(spec: Value, others: &[Value]) -> String {
+        let node = NodeView {
+            name: "n1".into(),
+            labels: BTreeMap::from([("zone".into(), "a".into()), ("size".into(), "5".into())]),
+            allocatable: Resources { cpu_milli: 2000, memory: 1 << 30, ephemeral_storage: 1 << 30 },
+            max_pods: 3,
+        };
+        let others: Vec<Arc<Pod>> = others.iter().map(|s| Arc::new(pod(s.clone()))).collect();
+        admit(&pod(spec), &others, &node).map_or_else(|f| format!("{}: {}", f.reason, f.message), |()| String::new())
+    }
+
+    fn cpu(value: &str) -> Value {
+        json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": value}}}]})
+    }
+
+    #[test]
+    fn resources_must_fit() {
+        assert_eq!(judge(cpu("1"), &[cpu("1")]), "");
+        assert_eq!(
+            judge(cpu("1500m"), &[cpu("1")]),
+            "OutOfcpu: Node didn't have enough resource: cpu, requested: 1500, used: 1000, capacity: 2000"
+        );
+        let many = vec![json!({"containers": []}); 3];
+        assert!(judge(json!({"containers": []}), &many).starts_with("OutOfpods: "));
+    }
+
+    #[test]
+    fn selectors_and_affinity_must_match() {
+        let affinity = |key: &str, operator: &str, values: Value| {
+            json!({"containers": [], "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
+                {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": operator, "values": values}]}]}}}})
+        };
+        let bad = "NodeAffinity: Predicate NodeAffinity failed";
+        assert_eq!(judge(json!({"containers": [], "nodeSelector": {"zone": "a"}}), &[]), "");
+        assert_eq!(judge(json!({"containers": [], "nodeSelector": {"zone": "b"}}), &[]), bad);
+        assert_eq!(judge(affinity("zone", "In", json!(["a", "b"])), &[]), "");
+        assert_eq!(judge(affinity("zone", "NotIn", json!(["a"])), &[]), bad);
+        assert_eq!(judge(affinity("size", "Gt", json!(["4"])), &[]), "");
+        assert_eq!(judge(affinity("size", "Lt", json!(["5"])), &[]), bad);
+        assert_eq!(judge(affinity("nope", "DoesNotExist", json!([])), &[]), "");
+    }
+
+    #[test]
+    fn only_safe_sysctls_pass() {
+        let sysctl =
+            |name: &str| json!({"containers": [], "securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
+        assert_eq!(judge(sysctl("kernel.shm_rmid_forced"), &[]), "");
+        let refused = "SysctlForbidden: forbidden sysctl: \"kernel.msgmax\" not allowlisted";
+        assert_eq!(judge(sysctl("kernel.msgmax"), &[]), refused);
+    }
+
+    #[test]
+    fn host_ports_must_be_free() {
+        let port = |ip: &str, port: i32| json!({"containers": [{"name": "c", "ports": [{"containerPort": 1, "hostPort": port, "hostIP": ip}]}]});
+        assert_eq!(judge(port("", 80), &[port("", 81)]), "");
+        assert_eq!(judge(port("", 80), &[port("1.2.3.4", 80)]), "NodePorts: Predicate NodePorts failed");
+        assert_eq!(judge(port("1.2.3.5", 80), &[port("1.2.3.4", 80)]), "");
+    }
+    #[test]
+    fn groups_of_the_image_are_kept_out_only_where_the_runtime_can() {
+        let strict = pod(json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}, "containers": []}));
+        let runtime = |supplemental_groups_policy| v1::StatusResponse {
+            features: Some(v1::RuntimeFeatures { supplemental_groups_policy }),
+            ..Default::default()
+        };
+        let reason = |pod: &Pod, runtime| check_groups(pod, &runtime).map_err(|failure| failure.reason);
+        assert_eq!(reason(&strict, runtime(true)), Ok(()));
+        for unable in [runtime(false), v1::StatusResponse::default()] {
+            assert_eq!(reason(&strict, unable.clone()), Err("SupplementalGroupsPolicyNotSupported".to_owned()));
+            assert_eq!(reason(&pod(json!({"containers": []})), unable), Ok(()));
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The pods that are bound to this node in the API, and their saved copies while no server answers.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Change, Informer};
+use component_base::clock::until_beat;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::checkpoint::{Checkpoint, PATIENCE_WITH_KEPT};
+use kubelet_base::pod::PodExt as _;
+
+use crate::kubelet::{Kubelet, Source};
+
+/// The delay before pods are saved again after a failure, as on a full disk.
+const SAVE_RETRY: Duration = Duration::from_secs(10);
+
+/// Follows the pods until dropped.
+pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
+    let Some(checkpoint) = &kubelet.checkpoint else { return };
+    let mut changes = pods.subscribe();
+    if tokio::time::timeout(PATIENCE_WITH_KEPT, pods.synced()).await.is_err() {
+        for pod in checkpoint.load() {
+            tracing::info!(pod = pod.describe(), "no API server is reachable; running pod from its checkpoint");
+            kubelet.upsert(Arc::new(pod), Source::Checkpoint);
+        }
+        pods.synced().await;
+    }
+    drop_unknown(&kubelet, checkpoint, &pods);
+    let mut all_saved = true;
+    loop {
+        tokio::select! {
+            Some(change) = changes.next() => all_saved &= apply(&kubelet, checkpoint, change),
+            () = tokio::time::sleep(until_beat(SAVE_RETRY)), if !all_saved => {
+                all_saved = pods.store().list().iter().all(|pod| checkpoint.save(pod));
+            }
+        }
+    }
+}
+
+/// Returns false if the pod could not be saved.
+fn apply(kubelet: &Kubelet, checkpoint: &Checkpoint, Change { old, new, .. }: Change<Pod>) -> bool {
+    if let Some(old) = old.filter(|old| new.as_ref().is_none_or(|new| new.uid() != old.uid())) {
+        // At once, so that a reboot does not start the pod again.
+        checkpoint.remove(old.uid());
+        kubelet.remove(old.uid());
+    }
+    let Some(new) = new else { return true };
+    let saved = checkpoint.save(&new);
+    kubelet.statuses.observe(&new);
+    kubelet.upsert(new, Source::Api);
+    saved
+}
+
+/// Stops the pods that the first list lacks: they were deleted while the kubelet was away.
+fn drop_unknown(kubelet: &Kubelet, checkpoint: &Checkpoint, pods: &Informer<Pod>) {
+    let known: HashSet<String> = pods.store().list().iter().map(|pod| pod.uid().to_owned()).collect();
+    for pod in kubelet.pods().iter().filter(|pod| !pod.is_static() && !known.contains(pod.uid())) {
+        tracing::info!(pod = pod.describe(), "stopping a pod that was deleted while this node was away");
+        kubelet.remove(pod.uid());
+    }
+    checkpoint.retain(&known);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,294 @@
+//! The cgroups above those of containers: `kubepods`, the QoS classes, and one for each pod. Supports versions 1 and 2.
+//! They are created here, or by systemd if the runtime uses its cgroup driver.
+
+mod files;
+mod slices;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::pod::{PodExt as _, QosClass};
+use kubelet_base::resources;
+
+use slices::Slices;
+
+const ROOT: &str = "/sys/fs/cgroup";
+/// The version 1 controllers that have pod groups; runc creates the folders of the others itself.
+const V1_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
+const V2_CONTROLLERS: [&str; 4] = ["cpuset", "cpu", "memory", "pids"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Version {
+    V1,
+    V2,
+}
+
+/// Creates and removes the cgroups.
+#[derive(Clone, Debug)]
+pub struct Cgroups {
+    root: PathBuf,
+    version: Version,
+    /// Set if groups are slices created by systemd.
+    systemd: Option<Arc<Slices>>,
+    /// The group below the root that contains all others: `kubepods`.
+    top: String,
+    /// The sum of the burstable pods' requests, as last set.
+    burstable_milli: Arc<AtomicI64>,
+}
+
+/// The limits of a group; `None` keeps the kernel's default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    pub cpu_shares: Option<i64>,
+    pub cpu_quota: Option<(i64, i64)>,
+    pub memory: Option<i64>,
+    pub pids: Option<i64>,
+}
+
+impl Cgroups {
+    /// Detects the cgroups of this machine. `systemd` is true if the runtime uses the systemd driver.
+    pub fn detect(systemd: bool) -> Self {
+        let version = if Path::new(ROOT).join("cgroup.controllers").exists() { Version::V2 } else { Version::V1 };
+        let systemd = systemd.then(|| Arc::new(Slices::new(version)));
+        Self {
+            root: PathBuf::from(ROOT),
+            version,
+            systemd,
+            top: "kubepods".to_owned(),
+            burstable_milli: Arc::new(AtomicI64::new(-1)),
+        }
+    }
+
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    fn class_path(&self, class: QosClass) -> String {
+        match class {
+            QosClass::Guaranteed => format!("/{}", self.top),
+            QosClass::Burstable => format!("/{}/burstable", self.top),
+            QosClass::BestEffort => format!("/{}/besteffort", self.top),
+        }
+    }
+
+    /// The name of a slice is its place in the tree: `a-b.slice` is inside `a.slice`.
+    fn class_slice(&self, class: QosClass) -> String {
+        match class {
+            QosClass::Guaranteed => self.top.clone(),
+            QosClass::Burstable => format!("{}-burstable", self.top),
+            QosClass::BestEffort => format!("{}-besteffort", self.top),
+        }
+    }
+
+    /// The parent group of a pod's containers, for the runtime.
+    pub fn pod_parent(&self, pod: &Pod) -> String {
+        self.pod_group(pod.qos_class(), pod.uid())
+    }
+
+    fn pod_group(&self, class: QosClass, uid: &str) -> String {
+        match self.systemd {
+            None => format!("{}/pod{uid}", self.class_path(class)),
+            Some(_) => format!("{}-pod{}.slice", self.class_slice(class), uid.replace('-', "_")),
+        }
+    }
+
+    fn class_group(&self, class: QosClass) -> String {
+        match self.systemd {
+            None => self.class_path(class),
+            Some(_) => format!("{}.slice", self.class_slice(class)),
+        }
+    }
+
+    /// Creates the top-level groups. All pods together are weighted by the node's CPUs against the rest of the machine.
+    pub async fn setup(&self, node_cpu_milli: i64) -> io::Result<()> {
+        let shares = Limits { cpu_shares: Some(resources::cpu_shares(node_cpu_milli)), ..Limits::default() };
+        self.make(self.class_group(QosClass::Guaranteed), shares).await?;
+        // Pods that are already running have a weight, which stays until the next sum is set.
+        self.make(self.class_group(QosClass::Burstable), Limits::default()).await?;
+        let least = Limits { cpu_shares: Some(resources::cpu_shares(0)), ..Limits::default() };
+        self.make(self.class_group(QosClass::BestEffort), least).await
+    }
+
+    /// Sets the weight of all burstable pods together from the sum of their requests.
+    pub fn set_burstable_request(&self, milli: i64) -> io::Result<()> {
+        let group = self.class_group(QosClass::Burstable);
+        let shares = |milli| Limits { cpu_shares: Some(resources::cpu_shares(milli)), ..Limits::default() };
+        let Some(slices) = self.systemd.clone() else {
+            return self.make_files(&group, &shares(milli));
+        };
+        if self.burstable_milli.swap(milli, Ordering::AcqRel) == milli {
+            return Ok(());
+        }
+        // Several runs may overlap; the last one finds the newest sum.
+        let newest = self.burstable_milli.clone();
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = slices.set(&group, &shares(newest.load(Ordering::Acquire))) {
+                tracing::warn!(%error, "cannot set the CPU weight of burstable pods");
+            }
+        });
+        Ok(())
+    }
+
+    pub async fn make_pod(&self, pod: &Pod, pids_max: Option<i64>) -> io::Result<()> {
+        let mut limits = pod_limits(pod);
+        limits.pids = pids_max;
+        self.make(self.pod_parent(pod), limits).await
+    }
+
+    /// Gives the pod the higher limits of two versions, so that its containers can change from one to the other.
+    pub async fn widen_pod(&self, before: &Pod, pod: &Pod, pids: Option<i64>) -> io::Result<()> {
+        let (old, new) = (pod_limits(before), pod_limits(pod));
+        // A pod that has no limit yet gets it last.
+        let cpu_quota = old.cpu_quota.zip(new.cpu_quota).map(|(old, new)| old.max(new));
+        let memory = old.memory.zip(new.memory).map(|(old, new)| old.max(new));
+        self.make(self.pod_parent(pod), Limits { cpu_quota, memory, pids, ..new }).await
+    }
+
+    /// Removes a pod's group with the empty groups of its dead containers.
+    pub fn remove_pod(&self, pod: &Pod) {
+        self.remove(self.pod_parent(pod));
+    }
+
+    /// The same for a pod of which only the uid is known.
+    pub fn remove_orphan(&self, uid: &str) {
+        for class in [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort] {
+            self.remove(self.pod_group(class, uid));
+        }
+    }
+
+    fn remove(&self, group: String) {
+        if let Some(slices) = self.systemd.clone() {
+            tokio::task::spawn_blocking(move || {
+                if let Err(error) = slices.remove(&group) {
+                    tracing::warn!(group, %error, "cannot remove the slice of a pod");
+                }
+            });
+            return;
+        }
+        let hierarchies = match self.version {
+            Version::V2 => vec![self.root.clone()],
+            // runc has made the group in every hierarchy, not only in those with limits.
+            Version::V1 => fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| entry.path()).collect(),
+        };
+        for hierarchy in hierarchies {
+            remove_tree(&hierarchy.join(group.trim_start_matches('/')));
+        }
+    }
+
+    /// The folders of a group: one per controller with version 1, a single one with version 2.
+    fn paths(&self, group: &str) -> Vec<PathBuf> {
+        let below = group.trim_start_matches('/');
+        match self.version {
+            Version::V2 => vec![self.root.join(below)],
+            Version::V1 => self.controller_roots().into_iter().map(|root| root.join(below)).collect(),
+        }
+    }
+
+    fn controller_roots(&self) -> Vec<PathBuf> {
+        V1_CONTROLLERS.iter().map(|c| self.root.join(c)).filter(|p| p.is_dir()).collect()
+    }
+
+    async fn make(&self, group: String, limits: Limits) -> io::Result<()> {
+        let Some(slices) = self.systemd.clone() else {
+            return self.make_files(&group, &limits);
+        };
+        let made = tokio::task::spawn_blocking(move || slices.set(&group, &limits)).await;
+        made.map_err(io::Error::other)?.map_err(|error| io::Error::other(format!("systemd: {error}")))
+    }
+
+    fn make_files(&self, group: &str, limits: &Limits) -> io::Result<()> {
+        for path in self.paths(group) {
+            fs::create_dir_all(&path)?;
+        }
+        match self.version {
+            Version::V1 => self.write_v1(group, limits),
+            Version::V2 => self.write_v2(group, limits),
+        }
+    }
+
+    fn write_v1(&self, group: &str, limits: &Limits) -> io::Result<()> {
+        let below = group.trim_start_matches('/');
+        for (controller, file, value) in files::v1(limits) {
+            let path = self.root.join(controller).join(below).join(file);
+            if path.exists() {
+                fs::write(path, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_v2(&self, group: &str, limits: &Limits) -> io::Result<()> {
+        // A controller works in a group only if every group above enables it.
+        let mut path = self.root.clone();
+        for part in group.trim_start_matches('/').split('/') {
+            for controller in V2_CONTROLLERS {
+                // A kernel without the controller rejects this, and its files will be missing below too.
+                let _ = fs::write(path.join("cgroup.subtree_control"), format!("+{controller}"));
+            }
+            path.push(part);
+        }
+        for (file, value) in files::v2(limits) {
+            let file = path.join(file);
+            if file.exists() {
+                fs::write(file, value)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The limits of the whole pod.
+fn pod_limits(pod: &Pod) -> Limits {
+    let spec = pod.pod_spec();
+    match pod.qos_class() {
+        QosClass::BestEffort => Limits { cpu_shares: Some(resources::cpu_shares(0)), ..Limits::default() },
+        _ => Limits {
+            cpu_shares: Some(resources::cpu_shares(resources::pod_request_milli(spec, "cpu"))),
+            cpu_quota: resources::pod_limit_milli(spec, "cpu").map(resources::cpu_quota),
+            memory: resources::pod_limit_milli(spec, "memory").map(|m| m / 1000),
+            pids: None,
+        },
+    }
+}
+
+/// Only empty groups can be removed, so the deepest folders go first.
+fn remove_tree(path: &Path) {
+    let children = fs::read_dir(path).into_iter().flatten().flatten();
+    for child in children.filter(|c| c.file_type().is_ok_and(|t| t.is_dir())) {
+        remove_tree(&child.path());
+    }
+    if let Err(error) = fs::remove_dir(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::debug!(path = %path.display(), %error, "cgroup is still in use");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parents_by_class_and_driver() {
+        let pod: Pod = serde_json::from_value(serde_json::json!({"metadata": {"uid": "a-b"},
+            "spec": {"containers": [{"name": "c"}]}}))
+        .expect("a pod");
+        assert_eq!(Cgroups::detect(false).pod_parent(&pod), "/kubepods/besteffort/poda-b");
+        let systemd = Cgroups::detect(true);
+        assert_eq!(systemd.pod_parent(&pod), "kubepods-besteffort-poda_b.slice");
+        assert_eq!(systemd.class_group(QosClass::Guaranteed), "kubepods.slice");
+    }
+
+    #[test]
+    fn a_pod_leaves_no_group_in_any_hierarchy() {
+        let root = tempfile::tempdir().expect("a folder");
+        let groups = ["cpu", "freezer", "systemd"].map(|name| root.path().join(name).join("kubepods/burstable/podu"));
+        groups.iter().for_each(|group| fs::create_dir_all(group.join("container")).expect("folders"));
+        Cgroups { root: root.path().to_owned(), version: Version::V1, ..Cgroups::detect(false) }.remove_orphan("u");
+        assert!(groups.iter().all(|group| !group.exists()));
+    }
+}

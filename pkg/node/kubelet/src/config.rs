@@ -1,0 +1,157 @@
+//! The kubelet's settings.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Taint;
+use kubelet_images::containerd;
+
+use crate::pod_network::PodNetwork;
+use crate::resolv_conf::ResolvConf;
+use crate::shutdown;
+pub use crate::thresholds::Thresholds;
+
+/// The container runtime to use.
+#[derive(Clone, Debug)]
+pub enum Runtime {
+    /// An existing runtime: `unix:///run/containerd/containerd.sock`.
+    Endpoint(String),
+    /// A private containerd, started by the kubelet.
+    Private(containerd::Options),
+}
+
+/// The kubelet's validated configuration.
+#[derive(Clone)]
+pub struct Config {
+    /// The client for the API server, as `system:node:<name>`. Without it only static and checkpointed pods run.
+    pub client: Option<client::Client>,
+    pub node_name: String,
+    /// The first one is the InternalIP, which the API server connects to.
+    pub node_ips: Vec<IpAddr>,
+    pub runtime: Runtime,
+    /// Whether the runtime uses the systemd cgroup driver.
+    pub(crate) systemd_cgroups: bool,
+    /// The kubelet's state: pod volumes, checkpoints.
+    pub root_dir: PathBuf,
+    /// Image archives in this folder are imported at startup.
+    pub images_dir: Option<PathBuf>,
+    /// Manifests in this folder are run as static pods.
+    pub static_pods_dir: Option<PathBuf>,
+    pub cluster_dns: Vec<IpAddr>,
+    pub cluster_domain: String,
+    /// The node's own resolver settings, for pods that use them and for the search domains of cluster DNS.
+    pub resolv_conf: ResolvConf,
+    pub node_labels: BTreeMap<String, String>,
+    /// The taints set at registration; later changes are up to the cluster.
+    pub node_taints: Vec<Taint>,
+    pub max_pods: u32,
+    /// The number of processes per pod; `None` for the node's limit.
+    pub pod_pids_max: Option<i64>,
+    pub server: Option<Server>,
+    pub timings: Timings,
+    pub image_gc: ImageGc,
+    /// The thresholds for evicting pods when the node runs out of resources.
+    pub eviction_hard: Thresholds,
+    /// Resources that are not available to pods: (CPU in thousandths, bytes of memory).
+    pub reserved: (i64, i64),
+    /// How to stop pods when the machine shuts down; `None` leaves them to the system.
+    pub node_shutdown: Option<shutdown::Settings>,
+    /// Filters the traffic of pods; `None` if another component does.
+    pub pod_network: Option<Arc<dyn PodNetwork>>,
+}
+
+/// The kubelet's own HTTPS server.
+#[derive(Clone)]
+pub struct Server {
+    pub address: IpAddr,
+    pub port: u16,
+    /// Requests, but does not require, client certificates of the cluster's client CA.
+    pub tls: Arc<rustls::ServerConfig>,
+}
+
+/// Intervals; the defaults are upstream's.
+#[derive(Clone, Copy, Debug)]
+pub struct Timings {
+    pub lease_renew: Duration,
+    pub lease_seconds: i32,
+    /// How often the node's status is computed; it is sent if it has changed.
+    pub node_status: Duration,
+    /// How often an unchanged status is sent.
+    pub node_status_report: Duration,
+    /// How often all pods are checked, in case the runtime's events missed something.
+    pub relist: Duration,
+}
+
+impl Default for Timings {
+    fn default() -> Self {
+        Self {
+            lease_renew: Duration::from_secs(10),
+            lease_seconds: 40,
+            node_status: Duration::from_secs(10),
+            node_status_report: Duration::from_secs(300),
+            relist: Duration::from_secs(300),
+        }
+    }
+}
+
+/// When to remove unused images.
+#[derive(Clone, Copy, Debug)]
+pub struct ImageGc {
+    /// Usage of the image file system in percent.
+    pub high_threshold: u8,
+    pub low_threshold: u8,
+    pub min_age: Duration,
+    pub interval: Duration,
+}
+
+impl Default for ImageGc {
+    fn default() -> Self {
+        Self {
+            high_threshold: 85,
+            low_threshold: 80,
+            min_age: Duration::from_secs(120),
+            interval: Duration::from_secs(300),
+        }
+    }
+}
+
+impl Config {
+    /// The default configuration for `node_name`.
+    pub fn new(node_name: &str, root_dir: PathBuf, runtime: Runtime) -> Self {
+        Self {
+            client: None,
+            node_name: node_name.to_owned(),
+            node_ips: Vec::new(),
+            runtime,
+            systemd_cgroups: false,
+            root_dir,
+            images_dir: None,
+            static_pods_dir: None,
+            cluster_dns: Vec::new(),
+            cluster_domain: "cluster.local".to_owned(),
+            resolv_conf: ResolvConf::of_node(),
+            node_labels: BTreeMap::new(),
+            node_taints: Vec::new(),
+            max_pods: 110,
+            pod_pids_max: None,
+            server: None,
+            timings: Timings::default(),
+            image_gc: ImageGc::default(),
+            eviction_hard: Thresholds::default(),
+            reserved: (0, 0),
+            node_shutdown: None,
+            pod_network: None,
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_tests() -> Self {
+        let mut config = Self::new("node-1", PathBuf::from("/nonexistent"), Runtime::Endpoint("/nonexistent".into()));
+        config.resolv_conf = ResolvConf::default();
+        config.node_ips = vec![IpAddr::from([192, 0, 2, 1])];
+        config
+    }
+}

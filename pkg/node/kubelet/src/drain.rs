@@ -1,0 +1,60 @@
+//! Stops the pods when the machine shuts down. Follows `k8s.io/kubernetes/pkg/kubelet/nodeshutdown`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::reasons::PodFailure;
+
+use crate::kubelet::Kubelet;
+use crate::shutdown::{Grace, TERMINATED, logind, plan};
+
+const TERMINATED_MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
+/// How long the last statuses may take to reach the server.
+const REPORT_LIMIT: Duration = Duration::from_secs(2);
+
+/// Delays a machine shutdown while pods are stopping. Runs until dropped.
+pub async fn follow_logind(kubelet: Arc<Kubelet>) {
+    let Some(settings) = kubelet.config.node_shutdown.clone().filter(|settings| settings.logind) else {
+        return;
+    };
+    logind::follow(settings.switch, settings.grace.total).await;
+}
+
+/// Waits for a shutdown and then stops the pods. Runs until dropped.
+pub async fn run(kubelet: Arc<Kubelet>) {
+    let Some(settings) = kubelet.config.node_shutdown.clone() else { return };
+    loop {
+        settings.switch.announced().await;
+        tracing::warn!("machine is shutting down; stopping pods");
+        drain(&kubelet, settings.grace).await;
+        settings.switch.mark_drained();
+        settings.switch.cancelled().await;
+        kubelet.notify_all();
+    }
+}
+
+/// Stops all pods, group by group.
+pub(crate) async fn drain(kubelet: &Arc<Kubelet>, grace: Grace) {
+    let begun = Instant::now();
+    let pods = kubelet.active_pods("");
+    for group in plan::groups(&pods, grace) {
+        let ends = group.pods.iter().filter_map(|(uid, grace)| {
+            let failure = PodFailure::disruption(TERMINATED, TERMINATED_MESSAGE);
+            kubelet.stop_with_machine(uid, failure, *grace);
+            kubelet.ended(uid)
+        });
+        let ends: Vec<_> = ends.collect();
+        let all = join_all(ends.iter().map(|end| end.cancelled()));
+        if tokio::time::timeout(group.limit, all).await.is_err() {
+            let late = ends.iter().filter(|end| !end.is_cancelled()).count();
+            tracing::warn!(pods = late, limit = ?group.limit, "some pods did not stop in time");
+        }
+    }
+    let reports = join_all(pods.iter().map(|pod| kubelet.statuses.flush(pod.uid())));
+    if tokio::time::timeout(REPORT_LIMIT, reports).await.is_err() {
+        tracing::warn!("cannot report the end of all pods to the server in time");
+    }
+    tracing::info!(pods = pods.len(), seconds = begun.elapsed().as_secs_f32(), "stopped pods");
+}

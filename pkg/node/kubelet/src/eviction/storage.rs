@@ -1,0 +1,250 @@
+//! Evicts pods that exceed their own disk limits: the `ephemeral-storage` limits of their containers, and the
+//! `sizeLimit` of their emptyDirs. Only pods with such limits are measured.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::{Pod, Volume};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kubelet_base::names;
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::reasons::PodFailure;
+use kubelet_base::resources;
+use kubelet_volumes::volumes::Folders;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::kubelet::Kubelet;
+use crate::logs::log_directory;
+
+const RESOURCE: &str = "ephemeral-storage";
+/// The grace period of a pod that exceeds its limits.
+const GRACE: Duration = Duration::from_secs(1);
+/// Measuring many files is slow: after each round, pause for this many times its duration.
+const REST: u32 = 20;
+
+/// Measures in the background, one round at a time.
+#[derive(Default)]
+pub struct Watch {
+    round: Option<AbortOnDropHandle<()>>,
+}
+
+impl Watch {
+    /// Starts a round, unless one is running or no pod has limits.
+    pub fn look(&mut self, kubelet: &Arc<Kubelet>) {
+        if self.round.as_ref().is_some_and(|round| !round.is_finished()) {
+            return;
+        }
+        let limited = |pod: &Arc<Pod>| !pod.is_deleting() && super::may_go(pod) && Limits::of(pod).is_some();
+        let pods: Vec<Arc<Pod>> = kubelet.active_pods("").into_iter().filter(limited).collect();
+        self.round = (!pods.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(round(kubelet.clone(), pods))));
+    }
+}
+
+async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
+    let started = Instant::now();
+    let mut layers = layers(&kubelet).await;
+    let one_disk = has_one_disk(&kubelet).await;
+    for pod in pods {
+        let Some(limits) = Limits::of(&pod) else { continue };
+        let (folders, measured) = (kubelet.folders().clone(), pod.clone());
+        let layers = layers.remove(pod.uid()).unwrap_or_default();
+        let measure = move || limits.exceeded(&Usage::measure(&folders, &measured, &limits, layers), one_disk);
+        if let Ok(Some(message)) = tokio::task::spawn_blocking(measure).await {
+            super::evict(&kubelet, &pod, PodFailure::new(super::EVICTED, message), GRACE);
+        }
+    }
+    tokio::time::sleep(started.elapsed() * REST).await;
+}
+
+/// By pod and container: the size of the newest instance's writable layer, as reported by the runtime.
+async fn layers(kubelet: &Arc<Kubelet>) -> HashMap<String, BTreeMap<String, u64>> {
+    let mut stats = kubelet.runtime.list_container_stats().await.unwrap_or_default();
+    stats.sort_by_key(|s| s.attributes.as_ref().and_then(|a| a.metadata.as_ref()).map_or(0, |m| m.attempt));
+    let mut layers: HashMap<String, BTreeMap<String, u64>> = HashMap::new();
+    for stats in stats {
+        let labels = stats.attributes.map(|a| a.labels).unwrap_or_default();
+        let (Some(uid), Some(name)) = (labels.get(names::POD_UID), labels.get(names::CONTAINER_NAME)) else { continue };
+        let used = stats.writable_layer.and_then(|l| l.used_bytes).map_or(0, |b| b.value);
+        layers.entry(uid.clone()).or_default().insert(name.clone(), used);
+    }
+    layers
+}
+
+/// Whether the writable layers are on the same disk as logs and volumes.
+async fn has_one_disk(kubelet: &Arc<Kubelet>) -> bool {
+    let folder = crate::gc::image_folder(kubelet).await.unwrap_or_default();
+    let device = |path: &Path| std::fs::metadata(path).map(|m| m.dev()).ok();
+    let images = folder.and_then(|folder| device(&folder));
+    images.is_none() || images == device(&kubelet.config.root_dir)
+}
+
+/// The limits of a pod, as quantities from its spec, which the messages quote.
+#[derive(Clone, Debug, PartialEq)]
+struct Limits {
+    /// By emptyDir volume.
+    volumes: BTreeMap<String, Quantity>,
+    containers: BTreeMap<String, Quantity>,
+    pod: Option<Quantity>,
+}
+
+impl Limits {
+    /// `None` for a pod without limits.
+    fn of(pod: &Pod) -> Option<Self> {
+        let positive = |quantity: &Quantity| resources::whole(quantity) > 0;
+        let volumes = pod.pod_spec().volumes.iter().flatten().filter(|v| is_on_disk(v));
+        let size = |v: &Volume| v.empty_dir.as_ref()?.size_limit.clone().filter(positive);
+        let containers = pod.containers().iter();
+        let limits = Self {
+            volumes: volumes.filter_map(|v| Some((v.name.clone(), size(v)?))).collect(),
+            containers: containers
+                .filter_map(|c| Some((c.name.clone(), resources::limits(c).remove(RESOURCE).filter(positive)?)))
+                .collect(),
+            pod: resources::pod_limit_of_some(pod.pod_spec(), RESOURCE),
+        };
+        (!limits.volumes.is_empty() || limits.pod.is_some()).then_some(limits)
+    }
+
+    /// Upstream's message about the first exceeded limit.
+    fn exceeded(&self, used: &Usage, one_disk: bool) -> Option<String> {
+        let above = |used: u64, limit: &Quantity| i64::try_from(used).unwrap_or(i64::MAX) > resources::whole(limit);
+        let show = resources::canonical;
+        let volume =
+            self.volumes.iter().find(|(name, limit)| above(used.volumes.get(*name).copied().unwrap_or(0), limit));
+        if let Some((name, limit)) = volume {
+            return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", show(limit)));
+        }
+        if let Some(limit) = self.pod.as_ref().filter(|limit| above(used.total(), limit)) {
+            let limit = show(limit);
+            return Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "));
+        }
+        let of_container = |name: &str| {
+            let layer = if one_disk { used.layers.get(name).copied().unwrap_or(0) } else { 0 };
+            used.logs.get(name).copied().unwrap_or(0) + layer
+        };
+        let (name, limit) = self.containers.iter().find(|(name, limit)| above(of_container(name), limit))?;
+        Some(format!("Container {name} exceeded its local ephemeral storage limit {:?}. ", show(limit)))
+    }
+}
+
+/// Whether an emptyDir uses disk space. The kernel enforces the size of those in memory.
+fn is_on_disk(volume: &Volume) -> bool {
+    volume.empty_dir.as_ref().is_some_and(|source| source.medium.as_deref().unwrap_or_default().is_empty())
+}
+
+/// Disk usage in bytes.
+#[derive(Clone, Debug, Default)]
+struct Usage {
+    volumes: BTreeMap<String, u64>,
+    logs: BTreeMap<String, u64>,
+    layers: BTreeMap<String, u64>,
+}
+
+impl Usage {
+    /// Items without a limit of their own are measured only if they count towards the pod's total.
+    fn measure(folders: &Folders, pod: &Pod, limits: &Limits, layers: BTreeMap<String, u64>) -> Self {
+        let whole = limits.pod.is_some();
+        let counts = |v: &&Volume| {
+            let of_the_api = v.config_map.is_some() || v.downward_api.is_some();
+            limits.volumes.contains_key(&v.name) || whole && (is_on_disk(v) || of_the_api)
+        };
+        let volumes = pod.pod_spec().volumes.iter().flatten().filter(counts);
+        let volumes =
+            volumes.filter_map(|v| Some((v.name.clone(), disk_usage(folders.own_volume(pod.uid(), v)?)))).collect();
+        let logs = log_directory(pod);
+        let containers = pod.all_containers().filter(|_| whole);
+        let logs = containers.map(|c| (c.name.clone(), disk_usage(logs.join(&c.name)))).collect();
+        Self { volumes, logs, layers }
+    }
+
+    fn total(&self) -> u64 {
+        [&self.volumes, &self.logs, &self.layers].into_iter().flat_map(BTreeMap::values).sum()
+    }
+}
+
+/// The disk usage of everything below `path`. Other mounts are skipped, and a file with several hard links counts once.
+fn disk_usage(path: PathBuf) -> u64 {
+    let Ok(root) = std::fs::symlink_metadata(&path) else { return 0 };
+    let (mut total, mut seen, mut folders) = (0, HashSet::new(), vec![path]);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+            // The entry may have been deleted meanwhile.
+            let Ok(metadata) = entry.metadata() else { continue };
+            if metadata.dev() != root.dev()
+                || metadata.nlink() > 1 && !metadata.is_dir() && !seen.insert(metadata.ino())
+            {
+                continue;
+            }
+            total += metadata.blocks() * 512;
+            if metadata.is_dir() {
+                folders.push(entry.path());
+            }
+        }
+    }
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod() -> Pod {
+        let limited =
+            |name: &str, size: &str| json!({"name": name, "resources": {"limits": {"ephemeral-storage": size}}});
+        let spec = json!({"containers": [limited("a", "6Mi"), limited("b", "2Mi"), {"name": "c"}], "volumes": [
+            {"name": "small", "emptyDir": {"sizeLimit": "1Mi"}}, {"name": "free", "emptyDir": {}},
+            {"name": "memory", "emptyDir": {"medium": "Memory", "sizeLimit": "1"}}]});
+        serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n", "uid": "u"}, "spec": spec}))
+            .expect("a pod")
+    }
+
+    #[test]
+    fn each_limit_has_its_text() {
+        let limits = Limits::of(&pod()).expect("limits");
+        let usage = |volumes: &[(&str, u64)], logs: &[(&str, u64)], layers: &[(&str, u64)]| {
+            let mib = |list: &[(&str, u64)]| list.iter().map(|(name, size)| ((*name).to_owned(), size << 20)).collect();
+            Usage { volumes: mib(volumes), logs: mib(logs), layers: mib(layers) }
+        };
+        let whole = "Pod ephemeral local storage usage exceeds the total limit of containers 8Mi. ";
+        let cases = [
+            (usage(&[("small", 1), ("free", 2)], &[("a", 1)], &[("a", 1), ("b", 1)]), true, None),
+            (
+                usage(&[("small", 2)], &[], &[]),
+                true,
+                Some("Usage of EmptyDir volume \"small\" exceeds the limit \"1Mi\". "),
+            ),
+            (usage(&[("free", 9)], &[], &[]), true, Some(whole)),
+            (usage(&[("free", 3)], &[("a", 2)], &[("c", 4)]), true, Some(whole)),
+            (
+                usage(&[], &[("b", 1)], &[("b", 2)]),
+                true,
+                Some("Container b exceeded its local ephemeral storage limit \"2Mi\". "),
+            ),
+            // Writable layers on a separate disk do not count towards the container's limit.
+            (usage(&[], &[("b", 1)], &[("b", 2)]), false, None),
+        ];
+        for (used, one_disk, expected) in cases {
+            assert_eq!(limits.exceeded(&used, one_disk).as_deref(), expected, "{used:?}");
+        }
+        let free = json!({"spec": {"containers": [{"name": "a"}], "volumes": [{"name": "v", "emptyDir": {}}]}});
+        assert_eq!(Limits::of(&serde_json::from_value(free).expect("a pod")), None);
+    }
+
+    #[test]
+    fn files_count_once_and_links_lead_nowhere() {
+        let root = tempfile::tempdir().expect("a folder");
+        let (folders, pod) = (Folders::new(root.path()), pod());
+        let small = root.path().join("pods/u/volumes/kubernetes.io~empty-dir/small");
+        std::fs::create_dir_all(small.join("below")).expect("a folder");
+        std::fs::write(small.join("below/file"), vec![1; 2 << 20]).expect("written");
+        std::fs::hard_link(small.join("below/file"), small.join("again")).expect("linked");
+        std::os::unix::fs::symlink("/usr", small.join("usr")).expect("linked");
+        let limits = Limits::of(&pod).expect("limits");
+        let used = Usage::measure(&folders, &pod, &limits, BTreeMap::new());
+        assert!((2 << 20..3 << 20).contains(&used.total()), "{used:?}");
+    }
+}

@@ -1,0 +1,243 @@
+//! Garbage collection: leftovers of deleted pods, dead containers, unused images.
+
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::EventType::Warning;
+use cri::v1;
+use kubelet_base::machine::{FileSystem, file_system};
+use kubelet_base::names;
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::warn_once;
+use kubelet_volumes::volumes::{Part, PodVolumes};
+
+use crate::kubelet::Kubelet;
+use crate::logs::{labelled_log_directory, remove_logs};
+
+/// The number of dead instances kept per container besides the newest; upstream's default.
+const DEAD_KEPT: usize = 1;
+
+/// Removes what is left of pods that were deleted while the node was away. Retries while something cannot be removed,
+/// because the driver of a volume may start after us.
+pub async fn remove_first_orphans(kubelet: &Arc<Kubelet>) {
+    let mut wait = Duration::from_secs(5);
+    while kubelet.shutdown.race(tokio::time::sleep(wait)).await.is_some() && !remove_orphans(kubelet).await {
+        wait = (wait * 2).min(Duration::from_secs(10));
+    }
+}
+
+/// Stops and removes the sandboxes, containers and folders of pods that no longer exist anywhere. Returns whether
+/// nothing is left.
+pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
+    if kubelet.bound.as_ref().is_some_and(|pods| !pods.is_synced()) {
+        // A pod without a worker may only lack its checkpoint.
+        return false;
+    }
+    let mut all_gone = true;
+    if let Err(error) = remove_orphan_sandboxes(kubelet).await {
+        warn_once!((), error, "cannot remove orphaned sandboxes");
+        all_gone = false;
+    }
+    for folder in std::fs::read_dir(kubelet.folders().all_pods()).into_iter().flatten().flatten() {
+        let uid = folder.file_name().to_string_lossy().into_owned();
+        if kubelet.has_worker(&uid) {
+            continue;
+        }
+        kubelet.cgroups.remove_orphan(&uid);
+        if let Err(error) = PodVolumes::default().tear_down(&kubelet.volumes, &uid, Part::All).await {
+            warn_once!(&uid, error, uid, "cannot remove orphaned volumes");
+            all_gone = false;
+        }
+    }
+    for uid in kubelet.claims.users().into_iter().filter(|uid| !kubelet.has_worker(uid)) {
+        if let Err(error) = kubelet.claims.unprepare(&uid).await {
+            warn_once!(&uid, error, uid, "cannot release the dynamic resources of a deleted pod");
+            all_gone = false;
+        }
+    }
+    all_gone
+}
+
+async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
+    let runtime = &kubelet.runtime;
+    let ours = |labels: &std::collections::BTreeMap<String, String>| labels.get(names::POD_UID).cloned();
+    let containers = runtime.list_containers(None).await?;
+    let orphans = containers.iter().filter(|c| ours(&c.labels).is_some_and(|uid| !kubelet.has_worker(&uid)));
+    // All at once, because their replacements may already run elsewhere.
+    let removals = orphans.map(|container| async {
+        runtime.stop_container(&container.id, Duration::from_secs(2)).await?;
+        runtime.remove_container(&container.id).await
+    });
+    futures::future::join_all(removals).await.into_iter().collect::<Result<(), _>>()?;
+    for sandbox in runtime.list_pod_sandboxes(None).await? {
+        if ours(&sandbox.labels).is_some_and(|uid| !kubelet.has_worker(&uid)) {
+            tracing::info!(sandbox = sandbox.id, "removing an orphaned sandbox");
+            runtime.stop_pod_sandbox(&sandbox.id).await?;
+            runtime.remove_pod_sandbox(&sandbox.id).await?;
+            let logs = labelled_log_directory(&sandbox.labels);
+            if let Some(Err(error)) = logs.as_deref().map(remove_logs) {
+                tracing::warn!(sandbox = sandbox.id, %error, "cannot remove the logs of a deleted pod");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Removes the dead containers of existing pods, except the newest and the one before it, with their logs; also removes
+/// dead sandboxes.
+pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
+    let runtime = &kubelet.runtime;
+    let mut groups: HashMap<(String, String), Vec<v1::Container>> = HashMap::new();
+    for container in runtime.list_containers(None).await? {
+        let uid = container.labels.get(names::POD_UID).cloned().unwrap_or_default();
+        let name = container.labels.get(names::CONTAINER_NAME).cloned().unwrap_or_default();
+        groups.entry((uid, name)).or_default().push(container);
+    }
+    let mut used_sandboxes = HashSet::new();
+    for ((uid, _), mut group) in groups {
+        group.sort_by_key(|c| std::cmp::Reverse(c.created_at));
+        for (at, container) in group.iter().enumerate() {
+            let ended = container.state() == v1::ContainerState::ContainerExited;
+            if at > DEAD_KEPT && ended && !uid.is_empty() {
+                runtime.remove_container(&container.id).await?;
+            } else {
+                used_sandboxes.insert(container.pod_sandbox_id.clone());
+            }
+        }
+    }
+    let mut newest: HashSet<String> = HashSet::new();
+    let mut sandboxes = runtime.list_pod_sandboxes(None).await?;
+    sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
+    for sandbox in sandboxes {
+        let Some(uid) = sandbox.labels.get(names::POD_UID) else { continue };
+        let is_newest = newest.insert(uid.clone());
+        let ready = sandbox.state() == v1::PodSandboxState::SandboxReady;
+        if !is_newest && !ready && !used_sandboxes.contains(&sandbox.id) {
+            runtime.remove_pod_sandbox(&sandbox.id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Frees space on the image file system by removing unused images, the longest unused first.
+pub struct ImageGc {
+    /// When each image was first seen, and when it was last in use.
+    seen: HashMap<String, (Instant, Instant)>,
+}
+
+impl ImageGc {
+    pub fn new() -> Self {
+        Self { seen: HashMap::new() }
+    }
+
+    /// Runs one collection.
+    pub async fn collect(&mut self, kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
+        let images = kubelet.images.service().list_images().await?;
+        let used: HashSet<String> = used_images(kubelet).await?;
+        let now = Instant::now();
+        for image in &images {
+            let entry = self.seen.entry(image.id.clone()).or_insert((now, now));
+            if is_used(image, &used) {
+                entry.1 = now;
+            }
+        }
+        self.seen.retain(|id, _| images.iter().any(|image| image.id == *id));
+        let Some(FileSystem { capacity, available, .. }) = image_fs(kubelet).await? else {
+            return Ok(());
+        };
+        let percent = capacity.saturating_sub(available).saturating_mul(100) / capacity.max(1);
+        let policy = kubelet.config.image_gc;
+        if percent < u64::from(policy.high_threshold) {
+            return Ok(());
+        }
+        let wanted = capacity / 100 * percent.saturating_sub(u64::from(policy.low_threshold));
+        let freed = self.free(kubelet, images, &used, wanted, now).await?;
+        if freed < wanted {
+            let message = format!(
+                "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
+            );
+            kubelet.events.node(Warning, "FreeDiskSpaceFailed", &message);
+        }
+        Ok(())
+    }
+
+    async fn free(
+        &self,
+        kubelet: &Arc<Kubelet>,
+        images: Vec<v1::Image>,
+        used: &HashSet<String>,
+        wanted: u64,
+        now: Instant,
+    ) -> Result<u64, cri::Error> {
+        let mut unused: Vec<v1::Image> = images.into_iter().filter(|i| !i.pinned && !is_used(i, used)).collect();
+        let kept = kubelet_images::import::imported(&kubelet_images::import::records(&kubelet.config.root_dir));
+        unused.retain(|i| !i.repo_tags.iter().any(|t| t == kubelet_images::pause::IMAGE || kept.contains(t)));
+        unused.sort_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
+        let mut freed = 0;
+        for image in unused {
+            let first = self.seen.get(&image.id).map_or(now, |(first, _)| *first);
+            if freed >= wanted {
+                break;
+            }
+            if now.duration_since(first) < kubelet.config.image_gc.min_age {
+                continue;
+            }
+            kubelet.images.remove(&image.id).await?;
+            tracing::info!(image = image.id, tags = ?image.repo_tags, size = image.size, "removed unused image");
+            freed += image.size;
+        }
+        Ok(freed)
+    }
+}
+
+impl Default for ImageGc {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+fn is_used(image: &v1::Image, used: &HashSet<String>) -> bool {
+    used.contains(&image.id) || image.repo_tags.iter().chain(&image.repo_digests).any(|name| used.contains(name))
+}
+
+async fn used_images(kubelet: &Arc<Kubelet>) -> Result<HashSet<String>, cri::Error> {
+    let containers = kubelet.runtime.list_containers(None).await?;
+    let of_containers = containers.into_iter().flat_map(|c| [c.image_ref, c.image.unwrap_or_default().image]);
+    let pods = kubelet.pods();
+    let of_pods = pods.iter().flat_map(|p| p.all_containers()).filter_map(|c| c.image.clone());
+    let volumes = pods.iter().flat_map(|p| p.pod_spec().volumes.iter().flatten());
+    let of_volumes = volumes.filter_map(|volume| volume.image.as_ref()?.reference.clone());
+    Ok(of_containers.chain(of_pods).chain(of_volumes).collect())
+}
+
+/// The file system with the images, if the runtime reports it.
+pub async fn image_fs(kubelet: &Arc<Kubelet>) -> Result<Option<FileSystem>, cri::Error> {
+    Ok(image_folder(kubelet).await?.and_then(|folder| file_system(&folder)))
+}
+
+/// The folder with the images, if the runtime reports it.
+pub async fn image_folder(kubelet: &Kubelet) -> Result<Option<PathBuf>, cri::Error> {
+    let ask = async {
+        let infos = kubelet.images.service().image_fs_info().await?;
+        Ok(infos.into_iter().find_map(|i| i.fs_id).map(|f| f.mountpoint).filter(|m| !m.is_empty()).map(PathBuf::from))
+    };
+    kubelet.answers.image_folder.get(ask).await
+}
+
+/// Collects garbage periodically until shutdown.
+pub async fn run(kubelet: Arc<Kubelet>) {
+    let mut images = ImageGc::new();
+    let mut ticks = tokio::time::interval(kubelet.config.image_gc.interval);
+    ticks.tick().await;
+    loop {
+        ticks.tick().await;
+        if let Err(error) = remove_dead_containers(&kubelet).await {
+            tracing::warn!(%error, "cannot remove dead containers");
+        }
+        if let Err(error) = images.collect(&kubelet).await {
+            tracing::warn!(%error, "cannot remove unused images");
+        }
+    }
+}

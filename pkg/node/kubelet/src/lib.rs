@@ -1,0 +1,291 @@
+//! The node agent: runs the pods that are bound to this node and reports their status to the API server.
+//!
+//! It uses the API server only through [`client`], and keeps working without it. Start reading at [`worker`] (one task
+//! per pod), then the two pure cores: [`actions`] (what to do) and [`status`] (what to report).
+
+pub mod actions;
+mod admission;
+mod api_pods;
+mod bus;
+mod cgroups;
+pub mod config;
+mod dns;
+mod drain;
+mod eviction;
+mod gc;
+mod hooks;
+mod kubelet;
+mod logs;
+mod lookup_error;
+mod metrics;
+mod mirror;
+mod node;
+mod pleg;
+mod plugins;
+pub mod pod_network;
+mod pod_resources;
+mod probes;
+mod recent;
+mod resize;
+mod resolv_conf;
+mod runtime;
+mod runtime_events;
+mod server;
+pub mod shutdown;
+mod static_pods;
+mod status;
+mod thresholds;
+mod userns;
+mod worker;
+mod worker_handle;
+
+use std::sync::{Arc, OnceLock};
+
+use component_base::Shutdown;
+use component_base::task::supervise;
+use cri::{Remote, RuntimeService as _};
+use kubelet_base::backoff;
+use kubelet_base::checkpoint;
+use kubelet_base::events;
+use kubelet_devices::claims;
+use kubelet_devices::devices;
+use kubelet_images::images;
+use kubelet_images::import;
+use kubelet_volumes::volumes;
+
+pub use config::{Config, Runtime, Server, Timings};
+pub use kubelet_images::{containerd, pause};
+pub use resolv_conf::ResolvConf;
+
+/// The reason why the kubelet cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Containerd(#[from] containerd::Error),
+    #[error("container runtime at {endpoint}: {source}")]
+    Runtime {
+        endpoint: String,
+        #[source]
+        source: cri::Error,
+    },
+    #[error("{what}: {source}")]
+    Io {
+        what: String,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error("importing the pause image: {0}")]
+    Pause(#[from] import::Error),
+    #[error("kubelet server: {0}")]
+    Server(#[from] server::ListenError),
+}
+
+/// Runs until shutdown. The containers keep running afterwards.
+pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
+    // All tasks end with this call, even if it fails, so that a retry never runs beside an earlier attempt.
+    let own = shutdown.child();
+    let outcome = run_until(config, &own).await;
+    own.trigger();
+    outcome
+}
+
+async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error> {
+    let (remote, systemd) = connect(&config, shutdown).await?;
+    config.systemd_cgroups = systemd;
+    let kubelet = build(config, Arc::new(remote.clone()), Arc::new(remote.clone()), shutdown)?;
+    if let Err(error) = kubelet.cgroups.setup(kubelet.machine.cpus * 1000).await {
+        let version = kubelet.cgroups.version();
+        tracing::warn!(%error, ?version, "cannot create cgroups for pods; pod-level limits are not enforced");
+    }
+    server::start(&kubelet).await?;
+    import_pause(&kubelet, &remote).await?;
+    start_loops(&kubelet, &remote);
+    shutdown.triggered().await;
+    Ok(())
+}
+
+/// Connects to the runtime, starting it if it is a private one. Also returns whether it uses the systemd cgroup driver.
+async fn connect(config: &Config, shutdown: &Shutdown) -> Result<(Remote, bool), Error> {
+    match &config.runtime {
+        Runtime::Private(options) => {
+            Ok((containerd::supervise(options, shutdown).await?, containerd::uses_systemd_cgroups()))
+        }
+        Runtime::Endpoint(endpoint) => {
+            let failed = |source| Error::Runtime { endpoint: endpoint.clone(), source };
+            let remote = Remote::new(endpoint).map_err(failed)?;
+            remote.version().await.map_err(failed)?;
+            let setup = remote.setup().await.map_err(failed)?;
+            Ok((remote, setup.systemd_cgroups.unwrap_or(false)))
+        }
+    }
+}
+
+fn build(
+    mut config: Config,
+    runtime: Arc<dyn cri::RuntimeService>,
+    images: Arc<dyn cri::ImageService>,
+    shutdown: &Shutdown,
+) -> Result<Arc<kubelet::Kubelet>, Error> {
+    let io = |what: &str| {
+        let what = what.to_owned();
+        move |source| Error::Io { what, source }
+    };
+    std::fs::create_dir_all(&config.root_dir).map_err(io(&format!("creating {}", config.root_dir.display())))?;
+    // The kernel reports mounts by their real paths.
+    config.root_dir = config.root_dir.canonicalize().map_err(io("resolving the kubelet's folder"))?;
+    let informers = config.client.clone().map(|client| client::Informers::new(client, shutdown.clone()));
+    let recorder =
+        config.client.clone().map(|client| client::Recorder::new(client, "kubelet", &config.node_name, shutdown));
+    let events = events::Events::new(recorder, &config.node_name);
+    let machine = kubelet_base::machine::Machine::read(&config.root_dir);
+    let checkpoint = checkpoint::Checkpoint::open(config.root_dir.join("checkpoints"))
+        .map_err(io("creating the checkpoint folder"))?;
+    let node_ip = config.node_ips.first().map_or_else(|| "127.0.0.1".to_owned(), ToString::to_string);
+    let node_scope = client::Scope::object("", &config.node_name);
+    let bound = informers.as_ref().map(|i| i.get(kubelet::node_pods(&config.node_name)));
+    let server = config.client.clone().zip(bound.as_ref().map(client::Informer::store));
+    let folders = volumes::Folders::new(&config.root_dir);
+    let csi = kubelet_volumes::drivers::CsiHost {
+        node_name: config.node_name.clone(),
+        root_dir: config.root_dir.clone(),
+        client: config.client.clone(),
+        informers: informers.clone(),
+        drivers: Arc::default(),
+    };
+    let volumes = volumes::Plugins::new(folders.clone()).with(volumes::Csi::new(&csi, folders.clone()));
+    let kubelet = Arc::new(kubelet::Kubelet {
+        images: images::Images::new(images, &config.root_dir),
+        services: informers.as_ref().map(|i| i.get(client::Scope::all())),
+        node: informers.as_ref().map(|i| i.get(node_scope)),
+        user_namespaces: userns::UserNamespaces::new(folders),
+        answers: recent::Answers::default(),
+        volumes,
+        csi,
+        devices: Arc::new(devices::Devices::open(&config.root_dir)),
+        claims: Arc::new(claims::Claims::open(&config.root_dir, config.client.clone())),
+        tokens: volumes::tokens::Tokens::new(config.client.clone()),
+        probes: probes::Probes::new(runtime.clone(), events.clone(), node_ip),
+        statuses: status::manager::Statuses::new(server, shutdown.clone()),
+        pleg: Arc::new(pleg::Pleg::default()),
+        crash_backoff: backoff::Backoff::kubernetes(),
+        allocations: resize::Allocations::default(),
+        checkpoint: config.client.is_some().then_some(checkpoint),
+        static_pods: tokio::sync::watch::Sender::default(),
+        workers: parking_lot::Mutex::default(),
+        this: OnceLock::new(),
+        shutdown: shutdown.clone(),
+        runtime,
+        informers,
+        bound,
+        events,
+        cgroups: cgroups::Cgroups::detect(config.systemd_cgroups),
+        machine,
+        config,
+    });
+    // Cannot fail: this is the only place that sets it.
+    let _ = kubelet.this.set(Arc::downgrade(&kubelet));
+    Ok(kubelet)
+}
+
+async fn import_pause(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) -> Result<(), Error> {
+    // Other runtimes are configured with their own sandbox image.
+    if !matches!(kubelet.config.runtime, Runtime::Private(_)) {
+        return Ok(());
+    }
+    Ok(import::pause(&remote.containerd(), &**kubelet.images.service()).await?)
+}
+
+/// Starts a loop as a supervised task, which is restarted if it fails.
+fn start_loop<F, Fut>(name: &'static str, kubelet: &Arc<kubelet::Kubelet>, run: F)
+where
+    F: Fn(Arc<kubelet::Kubelet>) -> Fut + Send + 'static,
+    Fut: Future<Output = ()> + Send + 'static,
+{
+    let owned = kubelet.clone();
+    supervise(name, &kubelet.shutdown, move || {
+        let work = run(owned.clone());
+        async move {
+            work.await;
+            Ok::<(), std::convert::Infallible>(())
+        }
+    });
+}
+
+fn start_loops(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
+    start_loop("kubelet-pleg", kubelet, runtime_events::run);
+    start_loop("kubelet-relist", kubelet, runtime_events::relist);
+    start_loop("kubelet-gc", kubelet, gc::run);
+    start_loop("kubelet-logs", kubelet, |kubelet| logs::rotate::run(kubelet.runtime.clone(), move || kubelet.pods()));
+    start_loop("kubelet-eviction", kubelet, eviction::run);
+    start_loop("kubelet-clock", kubelet, follow_clock);
+    start_loop("kubelet-plugins", kubelet, plugins::run);
+    start_loop("kubelet-pod-resources", kubelet, pod_resources::run);
+    start_loop("kubelet-unstage", kubelet, plugins::retry_unstaging);
+    start_loop("kubelet-absent-drivers", kubelet, |kubelet| {
+        claims::run(kubelet.claims.clone(), kubelet.config.node_name.clone())
+    });
+    start_loop("kubelet-devices", kubelet, |kubelet| {
+        let devices = kubelet.devices.clone();
+        devices::run(devices, Arc::new(move || kubelet.notify_all()))
+    });
+    if kubelet.config.node_shutdown.is_some() {
+        start_loop("kubelet-shutdown", kubelet, drain::run);
+        // Returns early on machines without logind.
+        let followed = drain::follow_logind(kubelet.clone());
+        let stop = kubelet.shutdown.clone();
+        kubelet.shutdown.spawn(async move { stop.race(followed).await });
+    }
+    start_imports(kubelet, remote);
+    start_sources(kubelet);
+}
+
+/// Tokens have absolute times, so all pods get new ones when the clock is set.
+async fn follow_clock(kubelet: Arc<kubelet::Kubelet>) {
+    let Ok(mut jumps) = component_base::clock::Jumps::watch() else { return kubelet.shutdown.triggered().await };
+    while let Some(Ok(())) = kubelet.shutdown.race(jumps.next()).await {
+        tracing::info!("system clock was changed; renewing the tokens of pods");
+        kubelet.tokens.forget_all();
+        kubelet.notify_all();
+    }
+}
+
+/// Imports image archives in the background; pods that need an image wait for it.
+fn start_imports(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
+    let Some(folder) = kubelet.config.images_dir.clone() else {
+        return;
+    };
+    let (kubelet, containerd) = (kubelet.clone(), remote.containerd());
+    kubelet.shutdown.clone().spawn(async move {
+        let records = import::records(&kubelet.config.root_dir);
+        import::folder(&containerd, kubelet.images.service(), &folder, &records).await;
+        kubelet.notify_all();
+    });
+}
+
+fn start_sources(kubelet: &Arc<kubelet::Kubelet>) {
+    if let Some(folder) = kubelet.config.static_pods_dir.clone() {
+        start_loop("kubelet-static-pods", kubelet, move |kubelet| {
+            let folder = folder.clone();
+            async move {
+                static_pods::run(kubelet.clone(), folder).await;
+                kubelet.shutdown.triggered().await;
+            }
+        });
+    }
+    let Some(pods) = kubelet.bound.clone() else {
+        return;
+    };
+    start_loop("kubelet-node", kubelet, node::run);
+    let mirrored = pods.clone();
+    start_loop("kubelet-mirror-pods", kubelet, move |kubelet| mirror::run(kubelet, mirrored.clone()));
+    let followed = pods.clone();
+    start_loop("kubelet-pods", kubelet, move |kubelet| api_pods::run(kubelet, followed.clone()));
+    let kubelet = kubelet.clone();
+    kubelet.shutdown.clone().spawn(async move {
+        // Orphans can be identified only once all pods are known.
+        let known = kubelet.shutdown.race(pods.synced()).await;
+        if known.is_some() {
+            gc::remove_first_orphans(&kubelet).await;
+        }
+    });
+}

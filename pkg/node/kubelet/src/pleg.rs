@@ -1,0 +1,96 @@
+//! Pod lifecycle events: the pods that containers belong to, and their exits. Upstream's counterpart is
+//! `k8s.io/kubernetes/pkg/kubelet/pleg`.
+
+use std::collections::HashMap;
+
+use cri::{RuntimeService, v1};
+use kubelet_base::names;
+use parking_lot::Mutex;
+use tokio::sync::broadcast;
+
+use crate::runtime::PodRuntimeStatus;
+
+/// The number of exits that a slow listener may miss before it has to ask the runtime.
+const EXITS: usize = 256;
+
+/// Maps containers and sandboxes to their pods.
+pub struct Pleg {
+    owners: Mutex<HashMap<String, String>>,
+    /// The ids of exited containers; `None` if some exits may have been missed.
+    exits: broadcast::Sender<Option<String>>,
+}
+
+impl Default for Pleg {
+    fn default() -> Self {
+        Self { owners: Mutex::default(), exits: broadcast::channel(EXITS).0 }
+    }
+}
+
+impl Pleg {
+    pub fn remember(&self, id: &str, uid: &str) {
+        self.owners.lock().insert(id.to_owned(), uid.to_owned());
+    }
+
+    pub fn remember_all(&self, uid: &str, status: &PodRuntimeStatus) {
+        let mut owners = self.owners.lock();
+        let ids = status.sandboxes.iter().map(|s| &s.id).chain(status.containers.iter().map(|c| &c.id));
+        for id in ids {
+            if !owners.contains_key(id) {
+                owners.insert(id.clone(), uid.to_owned());
+            }
+        }
+    }
+
+    pub fn forget(&self, uid: &str) {
+        self.owners.lock().retain(|_, owner| owner != uid);
+    }
+
+    fn owner(&self, id: &str) -> Option<String> {
+        self.owners.lock().get(id).cloned()
+    }
+
+    /// Reports the exit of a container, or with `None` that some exits may have been missed.
+    pub fn report_exit(&self, id: Option<String>) {
+        // There may be no listener.
+        let _ = self.exits.send(id);
+    }
+
+    /// Waits for the exit of a container.
+    pub async fn wait_for_exit(&self, runtime: &dyn RuntimeService, id: &str) {
+        let mut exits = self.exits.subscribe();
+        loop {
+            let status = runtime.container_status(id).await;
+            if !status.is_ok_and(|s| s.state() == v1::ContainerState::ContainerRunning) {
+                return;
+            }
+            loop {
+                match exits.recv().await {
+                    Ok(Some(ended)) if ended == id => return,
+                    Ok(Some(_)) => {}
+                    // Some exits were missed, so ask the runtime.
+                    Ok(None) | Err(broadcast::error::RecvError::Lagged(_)) => break,
+                    Err(broadcast::error::RecvError::Closed) => return,
+                }
+            }
+        }
+    }
+
+    /// Finds the pod of an unknown container by its labels. `None` if the container is gone or not ours.
+    pub async fn look_up(&self, runtime: &dyn RuntimeService, id: &str) -> Result<Option<String>, cri::Error> {
+        if let Some(uid) = self.owner(id) {
+            return Ok(Some(uid));
+        }
+        let labels = match runtime.container_status(id).await {
+            Ok(status) => status.labels,
+            Err(error) if error.is_not_found() => match runtime.pod_sandbox_status(id).await {
+                Ok(status) => status.labels,
+                Err(error) if error.is_not_found() => return Ok(None),
+                Err(error) => return Err(error),
+            },
+            Err(error) => return Err(error),
+        };
+        let Some(uid) = labels.get(names::POD_UID).cloned() else { return Ok(None) };
+        self.remember(id, &uid);
+        Ok(Some(uid))
+    }
+}

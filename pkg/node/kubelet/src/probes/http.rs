@@ -1,0 +1,329 @@
+//! HTTP and HTTPS GET requests for probes and hooks. Certificates are not verified, like in upstream: the response only
+//! shows that the pod is alive.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::{ContainerPort, HTTPGetAction};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{DigitallySignedStruct, SignatureScheme};
+use tokio::net::TcpStream;
+use url::{Position, Url};
+
+use super::{Attempt, UnknownPort, resolve_port};
+
+const BODY_MAX: usize = 10 * 1024;
+const REQUESTS_MAX: usize = 10;
+/// The status codes of redirects to follow.
+const MOVED: [u16; 5] = [301, 302, 303, 307, 308];
+
+/// A GET request.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub tls: bool,
+    pub host: String,
+    pub port: u16,
+    pub path: String,
+    pub headers: Vec<(String, String)>,
+}
+
+pub struct Answer {
+    pub status: u16,
+    location: Option<String>,
+    body: String,
+}
+
+/// A failed GET, in the words of Go's HTTP client.
+#[derive(Debug, thiserror::Error)]
+#[error("Get \"{url}\": {source}")]
+pub struct GetError {
+    url: String,
+    source: RequestError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("stopped after 10 redirects")]
+    Redirects,
+    #[error("context deadline exceeded (Client.Timeout exceeded while awaiting headers)")]
+    Timeout,
+    #[error("dial tcp {address}: {source}")]
+    Dial { address: String, source: std::io::Error },
+    #[error(transparent)]
+    Name(#[from] rustls::pki_types::InvalidDnsNameError),
+    #[error(transparent)]
+    Tls(std::io::Error),
+    #[error(transparent)]
+    Message(#[from] http::Error),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+}
+
+impl Request {
+    pub fn from_action(action: &HTTPGetAction, pod_ip: &str, ports: &[ContainerPort]) -> Result<Self, UnknownPort> {
+        let port = resolve_port(&action.port, ports)?;
+        let host = action.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(pod_ip);
+        let path = escaped(action.path.as_deref().unwrap_or("/"));
+        Ok(Self {
+            tls: action.scheme.as_deref() == Some("HTTPS"),
+            host: host.to_owned(),
+            port,
+            path: if path.starts_with('/') { path } else { format!("/{path}") },
+            headers: action.http_headers.iter().flatten().map(|h| (h.name.clone(), h.value.clone())).collect(),
+        })
+    }
+
+    fn authority(&self) -> String {
+        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
+        format!("{host}:{}", self.port)
+    }
+
+    fn url(&self) -> String {
+        format!("{}://{}{}", if self.tls { "https" } else { "http" }, self.authority(), self.path)
+    }
+}
+
+/// The characters that a path and query cannot carry.
+const ESCAPED: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'<')
+    .add(b'>')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
+
+/// A path and query as a request can carry them. A text that is no valid URL is a path as a whole, as in Go.
+fn escaped(text: &str) -> String {
+    let is_escape = |after: &str| after.get(..2).is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
+    let target = text.split('#').next().unwrap_or_default();
+    let is_url = target.split('?').next().unwrap_or_default().split('%').skip(1).all(is_escape);
+    const WHOLE_PATH: &AsciiSet = &ESCAPED.add(b'%').add(b'?');
+    if is_url { utf8_percent_encode(target, ESCAPED) } else { utf8_percent_encode(text, WHOLE_PATH) }.to_string()
+}
+
+pub async fn probe(request: &Request, timeout: Duration) -> Attempt {
+    match get(request, timeout).await {
+        Err(error) => Attempt::Failure(error.to_string()),
+        Ok(answer) if (200..300).contains(&answer.status) => Attempt::Success,
+        Ok(answer) if (300..400).contains(&answer.status) => {
+            Attempt::Warning(format!("Probe terminated redirects, Response body: {}", answer.body))
+        }
+        Ok(answer) => Attempt::Failure(format!("HTTP probe failed with statuscode: {}", answer.status)),
+    }
+}
+
+/// Sends the request and reads the beginning of the response. Follows redirects to the same host.
+pub async fn get(request: &Request, timeout: Duration) -> Result<Answer, GetError> {
+    let mut at = request.clone();
+    let following = async {
+        for _ in 0..REQUESTS_MAX {
+            let answer = get_once(&at).await?;
+            match redirect(&at, &answer) {
+                Some(next) => at = next,
+                None => return Ok(answer),
+            }
+        }
+        Err(RequestError::Redirects)
+    };
+    let outcome = tokio::time::timeout(timeout, following).await.unwrap_or(Err(RequestError::Timeout));
+    outcome.map_err(|source| GetError { url: at.url(), source })
+}
+
+/// The next request after a redirect, unless it leads to another host.
+fn redirect(request: &Request, answer: &Answer) -> Option<Request> {
+    let location = answer.location.as_deref().filter(|_| MOVED.contains(&answer.status))?;
+    let here = Url::parse(&request.url()).ok()?;
+    let next = here.join(location).ok()?;
+    let tls = match next.scheme() {
+        "https" => true,
+        "http" => false,
+        _ => return None,
+    };
+    let path = next[Position::BeforePath..Position::AfterQuery].to_owned();
+    let port = next.port_or_known_default()?;
+    (next.host() == here.host()).then(|| Request { tls, port, path, ..request.clone() })
+}
+
+async fn get_once(request: &Request) -> Result<Answer, RequestError> {
+    let stream = TcpStream::connect((request.host.as_str(), request.port)).await;
+    let stream = stream.map_err(|source| RequestError::Dial { address: request.authority(), source })?;
+    if !request.tls {
+        return exchange(stream, request).await;
+    }
+    let name = ServerName::try_from(request.host.clone())?;
+    let connector = tokio_rustls::TlsConnector::from(UNVERIFIED.clone());
+    let stream = connector.connect(name, stream).await.map_err(RequestError::Tls)?;
+    exchange(stream, request).await
+}
+
+async fn exchange<S>(stream: S, request: &Request) -> Result<Answer, RequestError>
+where
+    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
+{
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection));
+    let mut message = http::Request::get(request.path.as_str());
+    let own = |name: &str| request.headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
+    if !own("host") {
+        message = message.header(header::HOST, request.authority());
+    }
+    if !own("user-agent") {
+        message = message.header(header::USER_AGENT, "kube-probe/1.37");
+    }
+    if !own("accept") {
+        message = message.header(header::ACCEPT, "*/*");
+    }
+    for (name, value) in &request.headers {
+        message = message.header(name, value);
+    }
+    let message = message.header(header::CONNECTION, "close").body(Empty::<Bytes>::new())?;
+    let answer = sender.send_request(message).await?;
+    let status = answer.status().as_u16();
+    let location = answer.headers().get(header::LOCATION).and_then(|l| l.to_str().ok()).map(str::to_owned);
+    let body = beginning(answer.into_body()).await;
+    drop(connection);
+    Ok(Answer { status, location, body })
+}
+
+/// Reads the beginning of the body, so that the server can send it. A longer body is not an error.
+async fn beginning(mut body: Incoming) -> String {
+    let mut read = Vec::new();
+    while read.len() < BODY_MAX
+        && let Some(Ok(frame)) = body.frame().await
+    {
+        read.extend_from_slice(frame.data_ref().map_or(&[], |data| &data[..]));
+    }
+    read.truncate(BODY_MAX);
+    String::from_utf8_lossy(&read).into_owned()
+}
+
+static UNVERIFIED: LazyLock<Arc<rustls::ClientConfig>> = LazyLock::new(|| {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let schemes = provider.signature_verification_algorithms.supported_schemes();
+    let builder = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions");
+    let verifier = Arc::new(AnyCertificate(schemes));
+    Arc::new(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+});
+
+/// Accepts any certificate, even an unreadable one, because upstream's probes ignore certificates. (`pki`'s client for
+/// joining nodes checks that the server has the certificate's key.)
+#[derive(Debug)]
+struct AnyCertificate(Vec<SignatureScheme>);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// (path, status, location)
+    const PAGES: [(&str, u16, &str); 7] = [
+        ("/a/good", 200, ""),
+        ("/a/beside", 302, "good"),
+        ("/a/above", 308, "../bad"),
+        ("/bad", 500, ""),
+        ("/a/away", 301, "http://example.invalid/a/good"),
+        ("/a/choices", 300, ""),
+        ("/a/circle", 302, "circle"),
+    ];
+
+    async fn serve(listener: TcpListener) {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut request = vec![0; 1024];
+            let length = stream.read(&mut request).await.expect("a request");
+            let text = String::from_utf8_lossy(&request[..length]).into_owned();
+            let (_, status, location) =
+                PAGES.iter().find(|page| text.starts_with(&format!("GET {} ", page.0))).expect("a page");
+            let location = if location.is_empty() { String::new() } else { format!("location: {location}\r\n") };
+            let answer = format!("HTTP/1.1 {status} X\r\n{location}content-length: 4\r\n\r\nbody");
+            stream.write_all(answer.as_bytes()).await.expect("answered");
+        }
+    }
+
+    #[tokio::test]
+    async fn redirects_are_followed_on_the_host_and_told_of_beyond() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let port = listener.local_addr().expect("an address").port();
+        let server = tokio::spawn(serve(listener));
+        let ended = "warning: Probe terminated redirects, Response body: body";
+        let cases = [
+            ("/a/good", "success"),
+            ("/a/beside", "success"),
+            ("/a/above", "failure: HTTP probe failed with statuscode: 500"),
+            ("/a/away", ended),
+            ("/a/choices", ended),
+            ("/a/circle", "stopped after 10 redirects"),
+        ];
+        for (path, expected) in cases {
+            let request =
+                Request { tls: false, host: "127.0.0.1".into(), port, path: path.into(), headers: Vec::new() };
+            let outcome = match probe(&request, Duration::from_secs(5)).await {
+                Attempt::Success => "success".to_owned(),
+                Attempt::Warning(text) => format!("warning: {text}"),
+                Attempt::Failure(text) => format!("failure: {text}"),
+                Attempt::Unknown(text) => format!("unknown: {text}"),
+            };
+            assert!(outcome.ends_with(expected), "{path}: {outcome}");
+        }
+        server.abort();
+    }
+
+    #[test]
+    fn unusual_paths_are_escaped() {
+        for (path, expected) in
+            [("/a b/ü", "/a%20b/%C3%BC"), ("/a%20b?c=d&e=%#part", "/a%20b?c=d&e=%"), ("/100%?", "/100%25%3F")]
+        {
+            assert_eq!(escaped(path), expected);
+        }
+    }
+}

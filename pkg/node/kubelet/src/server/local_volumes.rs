@@ -1,0 +1,309 @@
+//! Manages folders that serve as volumes: `PUT` creates one, `DELETE` removes it with its contents. The provisioner of
+//! local volumes calls this through the API server's proxy. (local-path-provisioner runs a pod for each folder
+//! instead.)
+//!
+//! `/localVolumes/<folder>?path=<parent>`: the folder has the provisioner's name for the volume. Both requests are
+//! idempotent. A folder that is mounted anywhere on the machine is not removed. Removal renames the folder at once and
+//! then deletes it in the background, one folder at a time; interrupted removals continue at the next start.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
+use http::{Method, StatusCode};
+use kubelet_volumes::volumes::mount_table::{is_mounted_anywhere, remove_tree};
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+use tokio::sync::Semaphore;
+
+use super::query::Query;
+use super::{Answer, Context, text};
+use crate::kubelet::Kubelet;
+
+/// A folder of the kubelet with one file for each folder that is being removed.
+const RECORDS: &str = "local-volumes";
+/// The prefix of folders that are being removed.
+const REMOVED: &str = ".removed-";
+const PATH_MAX: usize = 1024;
+const DEPTH_MAX: usize = 16;
+
+/// One removal at a time, so that the disk stays available to pods.
+static REMOVAL: Semaphore = Semaphore::const_new(1);
+
+/// The reason why a request is refused.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("{0:?} is not an absolute path of a folder for volumes")]
+    Parent(String),
+    #[error("{0:?} is not the name of a volume's folder")]
+    Name(String),
+    #[error("{} is still mounted on this node", .0.display())]
+    Mounted(PathBuf),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl From<rustix::io::Errno> for Refusal {
+    fn from(error: rustix::io::Errno) -> Self {
+        Self::Io(error.into())
+    }
+}
+
+pub async fn serve(context: &Context, method: &Method, folder: &[&str], query: &Query) -> Answer {
+    let parent = query.get("path").unwrap_or_default();
+    let place = match VolumeFolder::new(parent, folder) {
+        Ok(place) => place,
+        Err(refusal) => return answer(Err(refusal)),
+    };
+    let records = context.kubelet.config.root_dir.join(RECORDS);
+    let removes = *method == Method::DELETE;
+    let work = move || if removes { place.retire(&records) } else { place.make().map(|()| None) };
+    let outcome = tokio::task::spawn_blocking(work).await;
+    let outcome = outcome.unwrap_or_else(|error| Err(io::Error::other(error).into()));
+    if let Ok(Some(record)) = &outcome {
+        context.kubelet.shutdown.spawn(finish(record.clone()));
+    }
+    answer(outcome.map(drop))
+}
+
+fn answer(outcome: Result<(), Refusal>) -> Answer {
+    let Err(refusal) = outcome else { return text(StatusCode::OK, "ok") };
+    let status = match refusal {
+        Refusal::Parent(_) | Refusal::Name(_) => StatusCode::BAD_REQUEST,
+        Refusal::Mounted(_) => StatusCode::CONFLICT,
+        Refusal::Io(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    text(status, &refusal.to_string())
+}
+
+/// Continues the removals that an earlier run did not finish.
+pub fn resume(kubelet: &Arc<Kubelet>) {
+    let Ok(records) = std::fs::read_dir(kubelet.config.root_dir.join(RECORDS)) else { return };
+    for record in records.flatten() {
+        kubelet.shutdown.spawn(finish(record.path()));
+    }
+}
+
+/// Deletes the folder that a record names, and then the record.
+async fn finish(record: PathBuf) {
+    let Ok(turn) = REMOVAL.acquire().await else { return };
+    let name = record.display().to_string();
+    let outcome = tokio::task::spawn_blocking(move || clear(&record)).await;
+    if let Err(error) = outcome.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        tracing::warn!(record = name, %error, "cannot remove the folder of a volume; retrying at the next start");
+    }
+    drop(turn);
+}
+
+fn clear(record: &Path) -> io::Result<()> {
+    let folder = PathBuf::from(std::fs::read_to_string(record)?);
+    let is_ours = folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with(REMOVED));
+    // A truncated record does not name one of our folders.
+    if is_ours {
+        remove_tree(&folder)?;
+    }
+    std::fs::remove_file(record)
+}
+
+/// The location of a volume's folder, which may not exist yet.
+#[derive(Debug, PartialEq, Eq)]
+struct VolumeFolder {
+    parent: PathBuf,
+    folder: PathBuf,
+}
+
+/// Accepts `pvc-<UID>_<namespace>_<claim>`, and `<namespace>/<claim>` with optional subfolders.
+fn is_volume_name(folder: &[&str]) -> bool {
+    let is_claim =
+        |namespace: &str, claim: &str| is_dns1123_label(namespace).is_empty() && is_dns1123_subdomain(claim).is_empty();
+    let is_plain = |part: &&str| {
+        let is_known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+        !part.is_empty() && !part.starts_with('.') && part.chars().all(is_known)
+    };
+    match folder {
+        [name] => {
+            let parts: Vec<&str> = name.strip_prefix("pvc-").unwrap_or_default().split('_').collect();
+            let is_uid = |uid: &str| uid.len() == 36 && uid.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+            matches!(*parts.as_slice(), [uid, namespace, claim] if is_uid(uid) && is_claim(namespace, claim))
+        }
+        [namespace, claim, below @ ..] => {
+            is_claim(namespace, claim) && below.len() < DEPTH_MAX && below.iter().all(is_plain)
+        }
+        [] => false,
+    }
+}
+
+impl VolumeFolder {
+    fn new(parent: &str, folder: &[&str]) -> Result<Self, Refusal> {
+        let is_absolute =
+            Path::new(parent).components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
+        // Whitespace and backslashes are escaped in the kernel's mount tables, which are searched for this path.
+        let is_plain = !parent.chars().any(|c| c.is_whitespace() || c.is_control() || c == '\\');
+        if !parent.starts_with('/')
+            || parent.len() > PATH_MAX
+            || !is_absolute
+            || !is_plain
+            || Path::new(parent) == Path::new("/")
+        {
+            return Err(Refusal::Parent(parent.to_owned()));
+        }
+        if !is_volume_name(folder) {
+            return Err(Refusal::Name(folder.join("/")));
+        }
+        Ok(Self { parent: parent.into(), folder: folder.iter().collect() })
+    }
+
+    /// Creates the folder, writable for everyone. An existing one is not changed.
+    fn make(&self) -> Result<(), Refusal> {
+        // Only root may access the parent folders.
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.parent)?;
+        let mut at = open_parent(&self.parent)?;
+        let last = self.folder.components().count() - 1;
+        for (index, part) in self.folder.iter().enumerate() {
+            let (name, mode) = (Path::new(part), if index == last { 0o777 } else { 0o755 });
+            let is_new = match rustix::fs::mkdirat(&at, name, Mode::from_raw_mode(mode)) {
+                Ok(()) => true,
+                Err(rustix::io::Errno::EXIST) => false,
+                Err(error) => return Err(error.into()),
+            };
+            at = open_below(&at, name)?;
+            if is_new {
+                // The process' umask may have removed permissions.
+                rustix::fs::fchmod(&at, Mode::from_raw_mode(mode))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Renames the folder so that nobody can find it any more. Returns the record of the pending removal, if the folder
+    /// existed.
+    fn retire(&self, records: &Path) -> Result<Option<PathBuf>, Refusal> {
+        let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
+        let (Some(above), Some(name)) = (self.folder.parent(), self.folder.file_name().map(Path::new)) else {
+            return Ok(None);
+        };
+        let opened = open_parent(&self.parent).and_then(|parent| {
+            let above = if above == Path::new("") { parent } else { open_below(&parent, above)? };
+            open_below(&above, name)?;
+            Ok(above)
+        });
+        let at = match opened {
+            Err(error) if is_gone(&error) => return Ok(None),
+            opened => opened?,
+        };
+        let real = self.parent.canonicalize()?.join(above);
+        let id = format!("{:016x}", rand::random::<u64>());
+        let hidden = PathBuf::from(format!("{REMOVED}{id}"));
+        let record = records.join(&id);
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(records)?;
+        std::fs::write(&record, real.join(&hidden).as_os_str().as_encoded_bytes())?;
+        File::open(&record)?.sync_all()?;
+        rustix::fs::renameat(&at, name, &at, &hidden)?;
+        // Checked after renaming, when no new pod can mount the folder.
+        let is_used = is_mounted_anywhere(&real.join(&hidden));
+        if !matches!(is_used, Ok(false)) {
+            rustix::fs::renameat(&at, &hidden, &at, name)?;
+            std::fs::remove_file(&record)?;
+            is_used?;
+            return Err(Refusal::Mounted(self.parent.join(&self.folder)));
+        }
+        Ok(Some(record))
+    }
+}
+
+/// The administrator may use a symbolic link for the parent.
+fn open_parent(parent: &Path) -> io::Result<OwnedFd> {
+    Ok(rustix::fs::open(parent, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
+}
+
+/// Opens a folder without following symbolic links.
+fn open_below(at: impl AsFd, path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+    Ok(rustix::fs::openat2(at, path, flags, Mode::empty(), resolve)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+    use super::*;
+
+    const VOLUME: &str = "pvc-0b6c2e0e-6a0c-4a6e-9d3b-6f7c3a5d2e10_default_data";
+
+    #[test]
+    fn names_of_volumes_and_nothing_else() {
+        for (folder, expected) in [
+            (VOLUME, true),
+            ("pvc-0b6c2e0e-6a0c-4a6e-9d3b-6f7c3a5d2e10_default", false),
+            ("pvc-0b6c_default_data", false),
+            ("pvc-0b6c2e0e-6a0c-4a6e-9d3b-6f7c3a5d2e10_default_..", false),
+            ("etc", false),
+            ("", false),
+            ("default/data", true),
+            ("default/data/x-1/.hidden", false),
+            ("default/data/x-1/y", true),
+            ("default/data/..", false),
+            ("default/data//y", false),
+            ("../data", false),
+        ] {
+            let parts: Vec<&str> = folder.split('/').collect();
+            assert_eq!(VolumeFolder::new("/data", &parts).is_ok(), expected, "{folder:?}");
+        }
+        for (parent, expected) in [
+            ("/data/x", true),
+            ("/", false),
+            ("//", false),
+            ("data", false),
+            ("", false),
+            ("/data/../etc", false),
+            ("/a b", false),
+        ] {
+            assert_eq!(VolumeFolder::new(parent, &[VOLUME]).is_ok(), expected, "{parent:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_folder_comes_and_goes_with_what_is_in_it() {
+        let root = tempfile::tempdir().unwrap();
+        let (parent, records) = (root.path().join("storage"), root.path().join("records"));
+        for folder in [[VOLUME].as_slice(), &["default", "data", "x"]] {
+            let place = VolumeFolder::new(parent.to_str().unwrap(), folder).unwrap();
+            assert!(place.retire(&records).unwrap().is_none(), "there is nothing to remove");
+            place.make().unwrap();
+            let path = parent.join(&place.folder);
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o7777, 0o777);
+            std::fs::write(path.join("file"), "data").unwrap();
+            place.make().unwrap();
+            assert!(path.join("file").exists(), "a repetition changes nothing");
+            let record = place.retire(&records).unwrap().unwrap();
+            assert!(!path.exists());
+            // Simulates a restart of the node.
+            assert_eq!(std::fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
+            finish(record).await;
+            assert_eq!(std::fs::read_dir(path.parent().unwrap()).unwrap().count(), 0);
+            assert_eq!(std::fs::read_dir(&records).unwrap().count(), 0);
+        }
+        assert_eq!(parent.metadata().unwrap().permissions().mode() & 0o7777, 0o700);
+    }
+
+    #[test]
+    fn links_lead_nowhere() {
+        let root = tempfile::tempdir().unwrap();
+        let (parent, records, other) =
+            (root.path().join("storage"), root.path().join("records"), root.path().join("other"));
+        std::fs::create_dir_all(other.join("data")).unwrap();
+        std::fs::create_dir(&parent).unwrap();
+        symlink(&other, parent.join("default")).unwrap();
+        symlink(&other, parent.join(VOLUME)).unwrap();
+        for folder in [[VOLUME].as_slice(), &["default", "data"]] {
+            let place = VolumeFolder::new(parent.to_str().unwrap(), folder).unwrap();
+            assert!(matches!(place.make(), Err(Refusal::Io(_))), "{folder:?}");
+            assert!(matches!(place.retire(&records), Err(Refusal::Io(_))), "{folder:?}");
+        }
+        assert!(other.join("data").exists());
+    }
+}

@@ -1,0 +1,299 @@
+//! Resource usage of pods: `/stats/summary` and `/metrics/resource`.
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use cri::v1;
+use jiff::Timestamp;
+use kubelet_base::machine::FileSystem;
+use kubelet_base::names;
+use kubelet_base::pod::PodExt as _;
+use kubelet_volumes::volumes::Claimed;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::kubelet::Kubelet;
+
+/// Remembers CPU counters, to compute the current usage.
+#[derive(Default)]
+pub struct Stats {
+    /// Container id → (time in ns, CPU ns).
+    before: Mutex<HashMap<String, (i64, u64)>>,
+}
+
+pub(super) struct Sample {
+    pub id: String,
+    pub namespace: String,
+    pub pod: String,
+    pub uid: String,
+    pub container: String,
+    pub at: i64,
+    pub cpu_total: u64,
+    pub cpu_now: Option<u64>,
+    pub working_set: u64,
+    pub usage: u64,
+    pub rss: u64,
+    pub page_faults: u64,
+    pub rootfs: u64,
+    pub started: Option<Timestamp>,
+}
+
+struct Node {
+    cpu_total: u64,
+    memory_total: u64,
+    memory_available: u64,
+    memory_anonymous: u64,
+}
+
+fn value(number: &Option<v1::UInt64Value>) -> u64 {
+    number.as_ref().map_or(0, |v| v.value)
+}
+
+impl Stats {
+    pub(super) async fn samples(&self, kubelet: &Arc<Kubelet>) -> Vec<Sample> {
+        let stats = kubelet.runtime.list_container_stats().await.unwrap_or_default();
+        let mut before = self.before.lock();
+        let mut now_known = HashMap::new();
+        let samples = stats
+            .into_iter()
+            .filter_map(|stats| {
+                let attributes = stats.attributes?;
+                let label = |key: &str| attributes.labels.get(key).cloned().unwrap_or_default();
+                let cpu = stats.cpu.unwrap_or_default();
+                let memory = stats.memory.unwrap_or_default();
+                if cpu.timestamp == 0 {
+                    // The container has exited but is still listed.
+                    return None;
+                }
+                let total = value(&cpu.usage_core_nano_seconds);
+                let cpu_now = cpu.usage_nano_cores.as_ref().map(|v| v.value).or_else(|| {
+                    let (at, earlier) = before.get(&attributes.id).copied()?;
+                    rate(earlier, total, cpu.timestamp - at)
+                });
+                now_known.insert(attributes.id.clone(), (cpu.timestamp, total));
+                Some(Sample {
+                    id: attributes.id.clone(),
+                    namespace: label(names::POD_NAMESPACE),
+                    pod: label(names::POD_NAME),
+                    uid: label(names::POD_UID),
+                    container: label(names::CONTAINER_NAME),
+                    at: cpu.timestamp,
+                    cpu_total: total,
+                    cpu_now,
+                    working_set: value(&memory.working_set_bytes),
+                    usage: value(&memory.usage_bytes),
+                    rss: value(&memory.rss_bytes),
+                    page_faults: value(&memory.page_faults),
+                    rootfs: stats.writable_layer.as_ref().map_or(0, |l| value(&l.used_bytes)),
+                    started: None,
+                })
+            })
+            .collect();
+        *before = now_known;
+        samples
+    }
+
+    /// The Summary API.
+    pub async fn summary(&self, kubelet: &Arc<Kubelet>) -> Value {
+        let mut samples = self.samples(kubelet).await;
+        let node = node();
+        let now = Timestamp::now();
+        let time = apimachinery::time::format(now);
+        let volumes = kubelet.volumes.usage().await;
+        let mut pods = Vec::new();
+        for pod in kubelet.pods() {
+            let status = kubelet.statuses.get(pod.uid());
+            let mine: Vec<&mut Sample> = samples.iter_mut().filter(|s| s.uid == pod.uid()).collect();
+            let cpu: u64 = mine.iter().filter_map(|s| s.cpu_now).sum();
+            let total: u64 = mine.iter().map(|s| s.cpu_total).sum();
+            let working_set: u64 = mine.iter().map(|s| s.working_set).sum();
+            let (usage, rss): (u64, u64) = (mine.iter().map(|s| s.usage).sum(), mine.iter().map(|s| s.rss).sum());
+            let containers: Vec<Value> = mine.into_iter().map(|s| container_summary(s, &time)).collect();
+            let own = volumes.iter().filter(|(claimed, _)| claimed.uid == pod.uid());
+            let volumes: Vec<Value> = own.map(|(claimed, found)| volume_summary(claimed, found, &time)).collect();
+            pods.push(json!({
+                "podRef": {"name": pod.name(), "namespace": pod.namespace(), "uid": pod.uid()},
+                "startTime": status.and_then(|s| s.start_time),
+                "containers": containers,
+                "cpu": {"time": time, "usageNanoCores": cpu, "usageCoreNanoSeconds": total},
+                "memory": {"time": time, "workingSetBytes": working_set, "usageBytes": usage, "rssBytes": rss},
+                "volume": volumes,
+            }));
+        }
+        let disk = kubelet_base::machine::file_system(&kubelet.config.root_dir);
+        let fs = disk.map(|disk| disk_summary(&disk, &time));
+        let cpu_now = {
+            let at = i64::try_from(now.as_nanosecond()).unwrap_or(i64::MAX);
+            let mut before = self.before.lock();
+            let earlier = before.insert("node".to_owned(), (at, node.cpu_total));
+            earlier.and_then(|(then, total)| rate(total, node.cpu_total, at - then))
+        };
+        json!({
+            "node": {
+                "nodeName": kubelet.config.node_name,
+                "cpu": {"time": time, "usageNanoCores": cpu_now, "usageCoreNanoSeconds": node.cpu_total},
+                "memory": {"time": time, "availableBytes": node.memory_available,
+                    "usageBytes": node.memory_total - node.memory_available,
+                    "workingSetBytes": node.memory_total - node.memory_available, "rssBytes": node.memory_anonymous},
+                "fs": fs,
+                "runtime": {"imageFs": fs},
+            },
+            "pods": pods,
+        })
+    }
+
+    /// The metrics that metrics-server reads.
+    pub async fn resource_metrics(&self, kubelet: &Arc<Kubelet>) -> String {
+        let samples = self.samples(kubelet).await;
+        let node = node();
+        let mut out = String::new();
+        let millis = |ns: i64| ns / 1_000_000;
+        let now = Timestamp::now().as_millisecond();
+        family(
+            &mut out,
+            "container_cpu_usage_seconds_total",
+            "counter",
+            "Cumulative cpu time consumed by the container in core-seconds",
+        );
+        for s in &samples {
+            let labels = labels(&[("container", &s.container), ("namespace", &s.namespace), ("pod", &s.pod)]);
+            let _ =
+                writeln!(out, "container_cpu_usage_seconds_total{labels} {} {}", seconds(s.cpu_total), millis(s.at));
+        }
+        family(
+            &mut out,
+            "container_memory_working_set_bytes",
+            "gauge",
+            "Current working set of the container in bytes",
+        );
+        for s in &samples {
+            let labels = labels(&[("container", &s.container), ("namespace", &s.namespace), ("pod", &s.pod)]);
+            let _ = writeln!(out, "container_memory_working_set_bytes{labels} {} {}", s.working_set, millis(s.at));
+        }
+        let mut pods: HashMap<(&str, &str), (u64, u64, i64)> = HashMap::new();
+        for s in &samples {
+            let sum = pods.entry((&s.namespace, &s.pod)).or_default();
+            *sum = (sum.0 + s.cpu_total, sum.1 + s.working_set, s.at);
+        }
+        family(
+            &mut out,
+            "pod_cpu_usage_seconds_total",
+            "counter",
+            "Cumulative cpu time consumed by the pod in core-seconds",
+        );
+        for ((namespace, pod), (cpu, _, at)) in &pods {
+            let labels = labels(&[("namespace", namespace), ("pod", pod)]);
+            let _ = writeln!(out, "pod_cpu_usage_seconds_total{labels} {} {}", seconds(*cpu), millis(*at));
+        }
+        family(&mut out, "pod_memory_working_set_bytes", "gauge", "Current working set of the pod in bytes");
+        for ((namespace, pod), (_, memory, at)) in &pods {
+            let labels = labels(&[("namespace", namespace), ("pod", pod)]);
+            let _ = writeln!(out, "pod_memory_working_set_bytes{labels} {memory} {}", millis(*at));
+        }
+        family(
+            &mut out,
+            "node_cpu_usage_seconds_total",
+            "counter",
+            "Cumulative cpu time consumed by the node in core-seconds",
+        );
+        let _ = writeln!(out, "node_cpu_usage_seconds_total {} {now}", seconds(node.cpu_total));
+        family(&mut out, "node_memory_working_set_bytes", "gauge", "Current working set of the node in bytes");
+        let _ = writeln!(out, "node_memory_working_set_bytes {} {now}", node.memory_total - node.memory_available);
+        family(
+            &mut out,
+            "resource_scrape_error",
+            "gauge",
+            "1 if there was an error while getting container metrics, 0 otherwise",
+        );
+        out.push_str("resource_scrape_error 0\n");
+        out
+    }
+}
+
+fn disk_summary(disk: &FileSystem, time: &str) -> Value {
+    json!({"time": time, "availableBytes": disk.available, "capacityBytes": disk.capacity,
+        "usedBytes": disk.capacity.saturating_sub(disk.available), "inodes": disk.inodes, "inodesFree": disk.inodes_free,
+        "inodesUsed": disk.inodes.saturating_sub(disk.inodes_free)})
+}
+
+fn volume_summary(claimed: &Claimed, found: &FileSystem, time: &str) -> Value {
+    let mut summary = disk_summary(found, time);
+    summary["name"] = claimed.volume.clone().into();
+    summary["pvcRef"] = json!({"name": claimed.claim, "namespace": claimed.namespace});
+    summary
+}
+
+/// The end of a metric's name, its help, and its value.
+type Family = (&'static str, &'static str, fn(&FileSystem) -> u64);
+
+/// The metrics used by alerts about full volumes. A claim used by several pods appears once.
+pub async fn volume_metrics(kubelet: &Kubelet) -> String {
+    let mut claims: Vec<(Claimed, FileSystem)> = kubelet.volumes.usage().await;
+    claims.sort_by(|(a, _), (b, _)| (&a.namespace, &a.claim).cmp(&(&b.namespace, &b.claim)));
+    claims.dedup_by(|(a, _), (b, _)| (&a.namespace, &a.claim) == (&b.namespace, &b.claim));
+    const FAMILIES: [Family; 6] = [
+        ("available_bytes", "Number of available bytes in the volume", |found| found.available),
+        ("capacity_bytes", "Capacity in bytes of the volume", |found| found.capacity),
+        ("used_bytes", "Number of used bytes in the volume", |found| found.capacity.saturating_sub(found.available)),
+        ("inodes", "Maximum number of inodes in the volume", |found| found.inodes),
+        ("inodes_free", "Number of free inodes in the volume", |found| found.inodes_free),
+        ("inodes_used", "Number of used inodes in the volume", |found| found.inodes.saturating_sub(found.inodes_free)),
+    ];
+    let mut out = String::new();
+    for (name, help, value) in FAMILIES {
+        let name = format!("kubelet_volume_stats_{name}");
+        let _ = writeln!(out, "# HELP {name} [ALPHA] {help}\n# TYPE {name} gauge");
+        for (claimed, found) in &claims {
+            let labels = labels(&[("namespace", &claimed.namespace), ("persistentvolumeclaim", &claimed.claim)]);
+            let _ = writeln!(out, "{name}{labels} {}", value(found));
+        }
+    }
+    out
+}
+
+fn container_summary(s: &mut Sample, time: &str) -> Value {
+    json!({
+        "name": s.container,
+        "startTime": s.started.map(apimachinery::time::format),
+        "cpu": {"time": time, "usageNanoCores": s.cpu_now, "usageCoreNanoSeconds": s.cpu_total},
+        "memory": {"time": time, "workingSetBytes": s.working_set, "usageBytes": s.usage, "rssBytes": s.rss, "pageFaults": s.page_faults},
+        "rootfs": {"time": time, "usedBytes": s.rootfs},
+    })
+}
+
+/// CPU usage in nanoseconds per second.
+fn rate(before: u64, now: u64, nanoseconds: i64) -> Option<u64> {
+    let passed = u128::try_from(nanoseconds).ok().filter(|n| *n > 0)?;
+    u64::try_from(u128::from(now.saturating_sub(before)) * 1_000_000_000 / passed).ok()
+}
+
+fn node() -> Node {
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let field = |name| u64::try_from(kubelet_base::machine::meminfo(&memory, name)).unwrap_or(0);
+    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let line = stat.lines().next().unwrap_or_default();
+    let ticks: Vec<u64> = line.split_whitespace().skip(1).filter_map(|v| v.parse().ok()).collect();
+    // All times except idle and I/O wait. A tick is 10 ms on all supported systems.
+    let busy: u64 = ticks.iter().enumerate().filter(|(at, _)| *at != 3 && *at != 4 && *at < 8).map(|(_, v)| v).sum();
+    Node {
+        cpu_total: busy * 10_000_000,
+        memory_total: field("MemTotal"),
+        memory_available: field("MemAvailable"),
+        memory_anonymous: field("AnonPages"),
+    }
+}
+
+#[allow(clippy::cast_precision_loss)]
+pub(super) fn seconds(nanoseconds: u64) -> String {
+    format!("{:.6}", nanoseconds as f64 / 1e9)
+}
+
+pub(super) fn family(out: &mut String, name: &str, kind: &str, help: &str) {
+    let _ = writeln!(out, "# HELP {name} [STABLE] {help}\n# TYPE {name} {kind}");
+}
+
+pub(super) fn labels(pairs: &[(&str, &str)]) -> String {
+    let all: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+    format!("{{{}}}", all.join(","))
+}

@@ -1,0 +1,97 @@
+//! The state of a machine shutdown, in which pods are stopped in order.
+//!
+//! A shutdown is announced through a [`Switch`], either by [`logind`], which also delays the shutdown, or by the caller
+//! of the kubelet. [`plan`] decides in which order pods stop (pure).
+
+pub(crate) mod logind;
+pub mod plan;
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+pub use plan::Grace;
+
+/// The status reason of a pod that was stopped with the machine.
+pub const TERMINATED: &str = "Terminated";
+/// The message in the node's status during a shutdown.
+pub const NODE_MESSAGE: &str = "node is shutting down";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Up,
+    GoingDown,
+    Drained,
+}
+
+/// Whether the machine is shutting down. Clones share the state.
+#[derive(Clone, Debug)]
+pub struct Switch(Arc<watch::Sender<State>>);
+
+impl Default for Switch {
+    fn default() -> Self {
+        Self(Arc::new(watch::Sender::new(State::Up)))
+    }
+}
+
+impl Switch {
+    /// Announces a shutdown, or cancels it.
+    pub fn announce(&self, going_down: bool) {
+        self.0.send_if_modified(|state| {
+            let next = match (going_down, *state) {
+                (false, _) => State::Up,
+                (true, State::Up) => State::GoingDown,
+                (true, later) => later,
+            };
+            std::mem::replace(state, next) != next
+        });
+    }
+
+    pub fn is_going_down(&self) -> bool {
+        *self.0.borrow() != State::Up
+    }
+
+    /// Waits until all pods have stopped or used up their time.
+    pub async fn drained(&self) {
+        self.until(|state| state == State::Drained).await;
+    }
+
+    /// Waits until a shutdown is announced or cancelled.
+    pub async fn turned(&self) {
+        let before = self.is_going_down();
+        self.until(|state| (state != State::Up) != before).await;
+    }
+
+    pub(crate) async fn announced(&self) {
+        self.until(|state| state == State::GoingDown).await;
+    }
+
+    pub(crate) async fn cancelled(&self) {
+        self.until(|state| state == State::Up).await;
+    }
+
+    /// Reports that the pods have stopped, unless the shutdown was cancelled meanwhile.
+    pub(crate) fn mark_drained(&self) {
+        self.0.send_if_modified(|state| {
+            let was = *state == State::GoingDown;
+            if was {
+                *state = State::Drained;
+            }
+            was
+        });
+    }
+
+    async fn until(&self, holds: impl Fn(State) -> bool) {
+        // Cannot fail: the sender lives as long as this.
+        let _ = self.0.subscribe().wait_for(|state| holds(*state)).await;
+    }
+}
+
+/// The settings for a machine shutdown.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub grace: Grace,
+    pub switch: Switch,
+    /// Whether to delay the shutdown through logind. Otherwise only the switch announces it.
+    pub logind: bool,
+}

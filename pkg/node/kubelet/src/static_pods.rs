@@ -1,0 +1,94 @@
+//! Static pods: they come from manifests on this machine's disk and run even without an API server.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use apimachinery::decode::{self, ContentType};
+use apimachinery::tree::typed;
+use component_base::watcher::{FolderWatcher, WatchFlags};
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::names;
+use kubelet_base::pod::PodExt as _;
+use sha2::{Digest as _, Sha256};
+
+use crate::kubelet::{Kubelet, Source};
+
+/// Reads the folder now and after every change.
+pub async fn run(kubelet: Arc<Kubelet>, folder: PathBuf) {
+    let mut known: HashMap<String, Arc<Pod>> = HashMap::new();
+    let watcher = watch(&folder);
+    if let Err(error) = &watcher {
+        tracing::error!(folder = %folder.display(), %error, "cannot watch the folder of static pods; ignoring later changes");
+    }
+    loop {
+        let found = read_folder(&folder, &kubelet.config.node_name);
+        for uid in known.keys().filter(|uid| !found.contains_key(*uid)) {
+            kubelet.remove(uid);
+        }
+        for pod in found.values().filter(|pod| !known.contains_key(pod.uid())) {
+            kubelet.upsert(pod.clone(), Source::Static);
+        }
+        known = found;
+        kubelet.static_pods.send_replace(known.values().cloned().collect());
+        let Ok(watcher) = &watcher else {
+            return;
+        };
+        if watcher.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn watch(folder: &Path) -> std::io::Result<FolderWatcher> {
+    std::fs::create_dir_all(folder)?;
+    let events = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::MOVED_FROM | WatchFlags::DELETE;
+    FolderWatcher::new(folder, events)
+}
+
+/// The pods by uid. The uid is derived from the content, so a changed manifest is a new pod.
+fn read_folder(folder: &Path, node: &str) -> HashMap<String, Arc<Pod>> {
+    let mut pods = HashMap::new();
+    for path in std::fs::read_dir(folder).into_iter().flatten().flatten().map(|e| e.path()) {
+        let known = path.extension().is_some_and(|e| e == "yaml" || e == "yml" || e == "json");
+        if !known {
+            continue;
+        }
+        match std::fs::read(&path).map_err(ManifestError::Read).and_then(|text| parse(&text, &path, node)) {
+            Ok(pod) => drop(pods.insert(pod.uid().to_owned(), Arc::new(pod))),
+            Err(error) => {
+                tracing::error!(path = %path.display(), %error, "skipping invalid manifest of a static pod")
+            }
+        }
+    }
+    pods
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ManifestError {
+    #[error(transparent)]
+    Read(std::io::Error),
+    #[error(transparent)]
+    Syntax(#[from] apimachinery::status::ApiError),
+    #[error(transparent)]
+    Pod(#[from] serde_json::Error),
+    #[error("{0} is missing")]
+    Missing(&'static str),
+}
+
+fn parse(text: &[u8], path: &Path, node: &str) -> Result<Pod, ManifestError> {
+    let kind = if path.extension().is_some_and(|e| e == "json") { ContentType::Json } else { ContentType::Yaml };
+    let decoded = decode::decode(text, kind)?;
+    let mut pod: Pod = typed(&decoded.object)?;
+    let name = pod.metadata.name.clone().filter(|n| !n.is_empty()).ok_or(ManifestError::Missing("metadata.name"))?;
+    let hash: String = Sha256::digest(text).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    pod.metadata.name = Some(format!("{name}-{node}"));
+    pod.metadata.namespace.get_or_insert_with(|| "default".to_owned());
+    pod.metadata.uid = Some(hash.clone());
+    let annotations = pod.metadata.annotations.get_or_insert_default();
+    annotations.insert(names::CONFIG_SOURCE.to_owned(), "file".to_owned());
+    annotations.insert(names::CONFIG_HASH.to_owned(), hash);
+    let spec = pod.spec.as_mut().ok_or(ManifestError::Missing("spec"))?;
+    spec.node_name = Some(node.to_owned());
+    Ok(pod)
+}

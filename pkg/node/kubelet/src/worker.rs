@@ -1,0 +1,238 @@
+//! A pod's worker: one task that brings the running containers in line with the spec, step by step, and reports the
+//! status.
+
+mod error;
+mod kill;
+mod lifecycle;
+mod resize;
+#[cfg(test)]
+mod resize_tests;
+#[cfg(test)]
+mod restart_tests;
+mod start;
+mod sync;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubelet_base::objects::Objects;
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::reasons::{PodFailure, Waiting};
+use kubelet_base::warn_once;
+use kubelet_volumes::volumes::PodVolumes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
+
+use crate::kubelet::{Kubelet, Source};
+use crate::resize::{Given, Progress};
+use crate::runtime::PodRuntimeStatus;
+use crate::worker_handle::{Desired, Handle};
+use error::SyncError;
+
+impl Kubelet {
+    /// Handles a pod that was added or changed at its source.
+    pub fn upsert(&self, pod: Arc<Pod>, source: Source) {
+        if source == Source::Api && pod.is_mirror() {
+            return;
+        }
+        let mut workers = self.workers.lock();
+        match workers.get(pod.uid()) {
+            Some(handle) => handle.update(pod),
+            None => self.start_worker(&mut workers, pod),
+        }
+    }
+
+    fn start_worker(&self, workers: &mut HashMap<String, Handle>, pod: Arc<Pod>) {
+        let Some(this) = self.this.get().and_then(Weak::upgrade) else {
+            return;
+        };
+        let uid = pod.uid().to_owned();
+        let (weak, ended) = (Arc::downgrade(&this), uid.clone());
+        let on_end = move || {
+            let Some(kubelet) = weak.upgrade() else { return };
+            let mut workers = kubelet.workers.lock();
+            if let Some(pod) = workers.remove(&ended).and_then(|handle| handle.successor()) {
+                kubelet.start_worker(&mut workers, pod);
+            }
+            drop(workers);
+            kubelet.weigh_burstable();
+        };
+        workers.insert(uid, spawn(this, pod, on_end));
+    }
+}
+
+/// Starts a worker. `gone` is called when everything of the pod is removed.
+fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'static) -> Handle {
+    let handle = Handle::new(pod.clone());
+    let (desired, changed) = (handle.desired.clone(), handle.changed.clone());
+    let worker = Worker {
+        objects: Objects::new(kubelet.informers.clone(), kubelet.given(pod.uid()), changed.clone()),
+        kubelet: kubelet.clone(),
+        desired,
+        changed,
+        stop: handle.stop.clone(),
+        ended: handle.ended.clone(),
+        runtime: PodRuntimeStatus::default(),
+        waiting: HashMap::new(),
+        status: pod.status.clone().unwrap_or_default(),
+        failure: None,
+        admitted: false,
+        wake_at: None,
+        failures: 0,
+        given: Given::load(&kubelet.folders().pod(pod.uid())),
+        volumes: PodVolumes::default(),
+        recursive_read_only: false,
+        resize: Progress::default(),
+        starting: Arc::default(),
+    };
+    let shutdown = kubelet.shutdown.clone();
+    kubelet.shutdown.spawn(async move {
+        // Containers keep running when the kubelet stops; its next start finds them.
+        if shutdown.race(worker.run()).await.is_some() {
+            gone();
+        }
+    });
+    handle
+}
+
+struct Worker {
+    kubelet: Arc<Kubelet>,
+    desired: Arc<Mutex<Desired>>,
+    changed: Arc<Notify>,
+    stop: CancellationToken,
+    ended: CancellationToken,
+    objects: Objects,
+    volumes: PodVolumes,
+    /// Whether the runtime supports recursive read-only mounts; determined once a container requests one.
+    recursive_read_only: bool,
+    runtime: PodRuntimeStatus,
+    waiting: HashMap<String, Waiting>,
+    status: PodStatus,
+    failure: Option<PodFailure>,
+    admitted: bool,
+    /// The next time to wake up without an event.
+    wake_at: Option<Instant>,
+    /// The number of consecutive failed syncs.
+    failures: u32,
+    /// The resources of running containers.
+    given: Given,
+    resize: Progress,
+    /// Held while the runtime starts a container.
+    starting: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The delay after a failed sync (the runtime is unavailable, a volume is not ready), which grows with each failure.
+/// Objects that the pod refers to are watched, so the wait often ends early.
+const RETRY: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(8);
+
+/// The result of a sync.
+enum Next {
+    Wait,
+    /// The pod must be stopped: it finished, failed, or exceeded its deadline.
+    Stop,
+}
+
+impl Worker {
+    async fn run(mut self) {
+        let mut interrupted = false;
+        loop {
+            let desired = self.desired.lock().clone();
+            if self.must_stop(&desired) {
+                break;
+            }
+            self.wake_at = None;
+            let stop = self.stop.clone();
+            let span = tracing::debug_span!("sync_pod", pod = desired.pod.describe());
+            // A pod that is deleted while it starts must not wait for the start.
+            match stop.run_until_cancelled(self.sync(&desired.pod).instrument(span)).await {
+                None => {
+                    interrupted = true;
+                    break;
+                }
+                Some(Ok(Next::Stop)) => break,
+                Some(Ok(Next::Wait)) => self.failures = 0,
+                Some(Err(error)) => {
+                    warn_once!(desired.pod.uid(), error, pod = desired.pod.describe(), "cannot sync pod, retrying");
+                    self.wake_in((RETRY * 2u32.saturating_pow(self.failures)).min(RETRY_MAX));
+                    self.failures = self.failures.saturating_add(1).min(8);
+                }
+            }
+            self.wait().await;
+        }
+        self.terminate().await;
+        self.ended.cancel();
+        let uid = self.desired.lock().pod.uid().to_owned();
+        self.kubelet.allocations.leave(&uid);
+        self.kubelet.retry_resizes(&uid);
+        self.wait_for_deletion().await;
+        self.clean_up(interrupted).await;
+    }
+
+    fn must_stop(&self, desired: &Desired) -> bool {
+        desired.gone || desired.pod.is_deleting() || desired.evict.is_some() || desired.pod.is_terminal()
+    }
+
+    async fn wait(&self) {
+        let changed = self.changed.notified();
+        match self.wake_at {
+            None => changed.await,
+            Some(at) => {
+                let _ = tokio::time::timeout_at(at.into(), changed).await;
+            }
+        }
+    }
+
+    fn wake_in(&mut self, wait: Duration) {
+        let at = Instant::now() + wait;
+        self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    fn wake_at_time(&mut self, at: Timestamp) {
+        self.wake_in(Duration::try_from(at.duration_since(Timestamp::now())).unwrap_or_default());
+    }
+
+    /// Reads the pod's state from the runtime.
+    async fn observe(&mut self, pod: &Pod) -> Result<(), SyncError> {
+        let observed = crate::runtime::observe::observe(&*self.kubelet.runtime, pod.uid(), &self.runtime).await;
+        self.runtime = observed.map_err(SyncError::Observe)?;
+        self.kubelet.pleg.remember_all(pod.uid(), &self.runtime);
+        if let Some(node_ip) = self.kubelet.config.node_ips.first() {
+            self.runtime.prefer_family_of(*node_ip);
+        }
+        Ok(())
+    }
+
+    /// Computes the status and queues it for sending.
+    fn report(&mut self, pod: &Arc<Pod>, terminating: bool, finished: bool) {
+        let probes = self.kubelet.probes.results(pod.uid());
+        let devices = self.kubelet.device_health(pod);
+        let inputs = crate::status::Inputs {
+            runtime: &self.runtime,
+            probes: &probes,
+            waiting: &self.waiting,
+            given: &self.given,
+            resize: &self.resize,
+            failure: self.failure.as_ref(),
+            rejected: self.failure.is_some() && !self.admitted && self.runtime.sandboxes.is_empty(),
+            node_ips: &self.kubelet.config.node_ips,
+            recursive_read_only: self.recursive_read_only,
+            devices: &devices,
+            old: &self.status,
+            terminating,
+            finished,
+            now: Timestamp::now(),
+        };
+        let status = crate::status::generate(pod, &inputs);
+        crate::metrics::count_terminations(&self.status, &status);
+        self.status = status;
+        self.kubelet.statuses.set(pod, self.status.clone());
+    }
+}

@@ -1,0 +1,231 @@
+//! The end of a pod: stops it, keeps it while it is only finished, and removes everything once it is deleted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::objects::Objects;
+use kubelet_base::pod::PodExt as _;
+use kubelet_base::warn_once;
+use kubelet_volumes::volumes::Part;
+
+use super::error::SyncError;
+use super::kill;
+use super::{Desired, RETRY, RETRY_MAX, Worker};
+use crate::gc;
+
+impl Worker {
+    /// Stops all containers within the grace period. A shorter grace period takes effect immediately.
+    pub(super) async fn terminate(&mut self) {
+        drop(tokio::time::timeout(RETRY_MAX, self.starting.lock()).await);
+        self.resize = crate::resize::Progress::default();
+        loop {
+            let desired = self.desired.lock().clone();
+            let pod = desired.pod.clone();
+            self.take_failure(&desired);
+            if let Err(error) = self.observe(&pod).await {
+                warn_once!(pod.uid(), error, pod = pod.describe(), "cannot stop pod, retrying");
+                tokio::time::sleep(RETRY).await;
+                continue;
+            }
+            self.report_unless_gone(&desired, false);
+            if self.runtime.is_stopped() {
+                break;
+            }
+            // Readiness probes continue while a pod stops; probes that would restart a container do not.
+            self.kubelet.probes.stop_restarting(pod.uid());
+            let (kubelet, runtime) = (self.kubelet.clone(), self.runtime.clone());
+            let kill = kill::kill_pod(&kubelet, &pod, &runtime, grace(&desired));
+            tokio::select! {
+                outcome = kill => {
+                    if let Err(error) = outcome {
+                        warn_once!(pod.uid(), error, pod = pod.describe(), "cannot stop pod, retrying");
+                        tokio::time::sleep(RETRY).await;
+                    }
+                }
+                () = self.report_until_hurried(&desired) => {}
+            }
+        }
+        self.release_claims().await;
+        let desired = self.desired.lock().clone();
+        self.kubelet.probes.remove(desired.pod.uid());
+        if !desired.returns {
+            self.report_unless_gone(&desired, true);
+        }
+    }
+
+    /// Gives the pod's devices back before it counts as finished: from then on, others can have them. A pod that is
+    /// already deleted, or that starts again with the machine, does not wait for its drivers.
+    async fn release_claims(&self) {
+        let uid = self.desired.lock().pod.uid().to_owned();
+        while let Err(error) = self.kubelet.claims.unprepare(&uid).await {
+            let desired = self.desired.lock().clone();
+            warn_once!(
+                desired.pod.uid(),
+                error,
+                pod = desired.pod.describe(),
+                "cannot release dynamic resources, retrying"
+            );
+            if desired.gone || desired.returns {
+                return;
+            }
+            let _ = tokio::time::timeout(RETRY_MAX, self.changed.notified()).await;
+        }
+    }
+
+    fn take_failure(&mut self, desired: &Desired) {
+        if let Some((failure, _)) = desired.evict.as_ref().filter(|_| !desired.returns) {
+            self.failure.get_or_insert_with(|| failure.clone());
+        }
+    }
+
+    fn report_unless_gone(&mut self, desired: &Desired, finished: bool) {
+        if !desired.gone {
+            self.report(&desired.pod, true, finished);
+        }
+    }
+
+    /// Reports the results of readiness probes until the stop becomes more urgent.
+    async fn report_until_hurried(&mut self, before: &Desired) {
+        loop {
+            self.changed.notified().await;
+            let now = self.desired.lock().clone();
+            let length = |d: &Desired| grace(d).map_or(d.pod.grace_period_seconds().unsigned_abs(), |g| g.as_secs());
+            if now.gone != before.gone || length(&now) < length(before) {
+                return;
+            }
+            self.report_unless_gone(&now, false);
+        }
+    }
+
+    /// A pod that finished by itself keeps its containers and logs until it is deleted.
+    pub(super) async fn wait_for_deletion(&mut self) {
+        // No more containers will start, so the pod's objects need not be watched.
+        self.objects = Objects::new(None, None, self.changed.clone());
+        let mut released = self.release(Part::Shared).await;
+        loop {
+            let desired = self.desired.lock().clone();
+            if desired.gone {
+                return;
+            }
+            if desired.returns && !self.kubelet.is_going_down() {
+                // The shutdown was cancelled, and nothing starts the pod again.
+                self.desired.lock().returns = false;
+                let pod = desired.pod.clone();
+                self.take_failure(&Desired { returns: false, ..desired });
+                self.report(&pod, true, true);
+                continue;
+            }
+            if desired.pod.is_deleting() {
+                self.report(&desired.pod, true, true);
+                self.kubelet.statuses.flush(desired.pod.uid()).await;
+                // Once the pod disappears from the API, its volumes may be used elsewhere.
+                if self.release(Part::All).await && self.confirm_deletion(&desired.pod).await {
+                    return;
+                }
+                let _ = tokio::time::timeout(RETRY, self.changed.notified()).await;
+                continue;
+            }
+            if released {
+                self.changed.notified().await;
+            } else {
+                let _ = tokio::time::timeout(RETRY_MAX, self.changed.notified()).await;
+                released = self.release(Part::Shared).await;
+            }
+        }
+    }
+
+    /// Releases the volumes and the cgroup. Returns false if volumes are still in use. A pod that is only finished
+    /// keeps its scratch space until it is deleted.
+    async fn release(&mut self, part: Part) -> bool {
+        let pod = self.desired.lock().pod.clone();
+        self.kubelet.tokens.forget(pod.uid());
+        self.kubelet.images.forget(pod.uid());
+        self.kubelet.crash_backoff.forget(&format!("{}/", pod.uid()));
+        self.kubelet.cgroups.remove_pod(&pod);
+        let torn_down = self.volumes.tear_down(&self.kubelet.volumes, pod.uid(), part).await;
+        if let Err(error) = &torn_down {
+            warn_once!(pod.uid(), error, pod = pod.describe(), "cannot release volumes, retrying later");
+        }
+        torn_down.is_ok()
+    }
+
+    /// Tells the server that the node has removed the pod. Returns whether the server has deleted it.
+    async fn confirm_deletion(&self, pod: &Arc<Pod>) -> bool {
+        let Some(client) = &self.kubelet.config.client else {
+            return true;
+        };
+        if pod.metadata.finalizers.as_ref().is_some_and(|f| !f.is_empty())
+            && pod.metadata.deletion_grace_period_seconds == Some(0)
+        {
+            // Only a finalizer of somebody else still holds the pod.
+            return self.wait_gone().await;
+        }
+        crate::status::manager::confirm_deletion(client, pod).await && {
+            if pod.metadata.finalizers.as_ref().is_some_and(|f| !f.is_empty()) { self.wait_gone().await } else { true }
+        }
+    }
+
+    async fn wait_gone(&self) -> bool {
+        loop {
+            if self.desired.lock().gone {
+                return true;
+            }
+            self.changed.notified().await;
+        }
+    }
+
+    /// Removes the containers, sandboxes, volumes and logs. If a start was `interrupted`, the runtime may still finish it.
+    pub(super) async fn clean_up(&mut self, interrupted: bool) {
+        let pod = self.desired.lock().pod.clone();
+        loop {
+            match self.clean_up_once(&pod).await {
+                Ok(()) => break,
+                Err(error) => {
+                    warn_once!(pod.uid(), error, pod = pod.describe(), "cannot clean up pod, retrying");
+                    tokio::time::sleep(RETRY).await;
+                }
+            }
+        }
+        while !self.release(Part::All).await {
+            tokio::time::sleep(RETRY).await;
+        }
+        self.kubelet.statuses.forget(pod.uid());
+        self.kubelet.pleg.forget(pod.uid());
+        if let Some(network) = &self.kubelet.config.pod_network {
+            network.leave(pod.uid());
+        }
+        if let Some(checkpoint) = &self.kubelet.checkpoint
+            && self.desired.lock().successor.is_none()
+        {
+            checkpoint.remove(pod.uid());
+        }
+        if interrupted || self.kubelet.claims.users().contains(pod.uid()) {
+            let kubelet = self.kubelet.clone();
+            kubelet.shutdown.clone().spawn(async move { gc::remove_first_orphans(&kubelet).await });
+        }
+    }
+
+    async fn clean_up_once(&mut self, pod: &Pod) -> Result<(), SyncError> {
+        self.observe(pod).await?;
+        if !self.runtime.is_stopped() {
+            let grace = Some(Duration::ZERO);
+            kill::kill_pod(&self.kubelet, pod, &self.runtime, grace).await?;
+            self.observe(pod).await?;
+        }
+        for container in &self.runtime.containers {
+            self.kubelet.runtime.remove_container(&container.id).await?;
+            crate::logs::unlink_legacy(pod, &container.name, &container.id);
+        }
+        for sandbox in &self.runtime.sandboxes {
+            self.kubelet.runtime.stop_pod_sandbox(&sandbox.id).await?;
+            self.kubelet.runtime.remove_pod_sandbox(&sandbox.id).await?;
+        }
+        crate::logs::remove_logs(&crate::logs::log_directory(pod)).map_err(SyncError::Logs)
+    }
+}
+
+/// The grace period that overrides the pod's own.
+fn grace(desired: &Desired) -> Option<Duration> {
+    desired.evict.as_ref().map(|(_, grace)| *grace)
+}

@@ -1,0 +1,108 @@
+//! Configuration, errors and statistics of a member.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::log::{LogConfig, SyncHistogram};
+use crate::peer::PeerConfig;
+use crate::timing::Timing;
+
+/// Configuration of a member.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The folder of all its files.
+    pub data_dir: PathBuf,
+    /// How this member talks to others; none for a single server.
+    pub peers: Option<PeerConfig>,
+    /// A member without data waits to be added to a group instead of forming its own.
+    pub join: bool,
+    /// How much history the store keeps.
+    pub limits: mvcc::Limits,
+    /// Log bytes after which a checkpoint is written.
+    pub checkpoint_bytes: u64,
+    /// Entries that a checkpoint leaves in the log, so that a peer that lags a little needs no snapshot.
+    pub entries_kept: u64,
+    /// Length of a log segment.
+    pub segment_bytes: u64,
+    /// Bytes of proposals that may be in flight.
+    pub proposals_bytes_max: u32,
+    /// How long a proposal waits for its turn, and then again for its commit.
+    pub proposal_timeout: Duration,
+    /// How long a read waits for confirmation by a majority.
+    pub read_timeout: Duration,
+    /// Size limit of the state including its history, in bytes; 0 for no limit. Writes that would exceed it are
+    /// refused.
+    pub quota_bytes: u64,
+    /// Keys with one of these prefixes may still be written beyond the limit while its reserve lasts.
+    pub quota_exempt: Vec<Bytes>,
+    /// How often the members compare their states.
+    pub compare_every: Duration,
+    /// Heartbeats and election timeouts.
+    pub timing: Timing,
+    /// The program's version, which this member reports to the others.
+    pub version: String,
+}
+
+impl Config {
+    /// The default configuration.
+    pub fn new(data_dir: impl Into<PathBuf>) -> Self {
+        Self {
+            data_dir: data_dir.into(),
+            peers: None,
+            join: false,
+            limits: mvcc::Limits::default(),
+            checkpoint_bytes: 16 << 20,
+            entries_kept: 256,
+            segment_bytes: LogConfig::default().segment_bytes,
+            proposals_bytes_max: 64 << 20,
+            proposal_timeout: Duration::from_secs(20),
+            read_timeout: Duration::from_secs(5),
+            quota_bytes: 0,
+            quota_exempt: Vec::new(),
+            compare_every: Duration::from_secs(5 * 60),
+            timing: Timing::default(),
+            version: String::new(),
+        }
+    }
+}
+
+/// Counters and sizes for metrics.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Statistics {
+    /// fdatasync calls of the log.
+    pub fsyncs: u64,
+    /// How long the syncs of frames took.
+    pub sync_times: SyncHistogram,
+    /// How often this member missed a leader and asked for an election. Repeated attempts count once.
+    pub elections: u64,
+    /// How many leaders this member has seen take office.
+    pub leader_changes: u64,
+    /// The current election timeout.
+    pub election_timeout: Duration,
+    /// Members that this one cannot connect to.
+    pub unreachable_peers: u64,
+    /// Frames (batches of entries) written.
+    pub frames: u64,
+    /// Bytes written to the log.
+    pub log_bytes: u64,
+    /// Failed attempts to write the log.
+    pub log_failures: u64,
+    /// Size of the log files in bytes.
+    pub log_size: u64,
+    /// Checkpoints written.
+    pub checkpoints: u64,
+    /// Failed checkpoints; each is retried.
+    pub checkpoint_failures: u64,
+    /// Size of the checkpoint file in bytes.
+    pub checkpoint_size: u64,
+    /// Index of the newest applied log entry.
+    pub applied_index: u64,
+    /// How often this member asked a majority, or the leader, for a read index.
+    pub read_rounds: u64,
+    /// Size limit of the state including its history, in bytes; 0 for no limit.
+    pub quota_bytes: u64,
+    /// Statistics of the store.
+    pub store: mvcc::Statistics,
+}

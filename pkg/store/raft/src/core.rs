@@ -1,0 +1,387 @@
+//! Operations of the local member, and forwarding to the leader what only the leader can do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use mvcc::{Outcome, Store};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::RaftError;
+use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::{Raft, ReadPolicy, ServerState};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::batch::{self, Answer, Batches};
+use crate::config::Config;
+use crate::errors::{ProposeError, not_sent};
+use crate::identity::Identity;
+use crate::log::LogStore;
+use crate::machine::Machine;
+use crate::peer::{Link, Links, Peers, forward, wire};
+use crate::quota::Quota;
+use crate::rounds::Rounds;
+use crate::silence::Silence;
+use crate::timing::Timeouts;
+use crate::types::{LogId, PeerNode, TypeConfig, Vote};
+use crate::watchman::Watchman;
+
+const PERMIT_BYTES: usize = 1024;
+/// How long a write or a membership change waits for a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delays between attempts to find the leader; a change of leader ends them early.
+const LOOK_FIRST: Duration = Duration::from_millis(5);
+const LOOK_MAX: Duration = Duration::from_millis(80);
+
+/// State that the parts of a member share.
+pub(crate) struct Core {
+    pub(crate) raft: Raft<TypeConfig, Machine>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) machine: Machine,
+    pub(crate) log: LogStore,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) links: Option<Arc<Links>>,
+    batches: Arc<Batches>,
+    /// In units of [`PERMIT_BYTES`].
+    pub(crate) proposals: Arc<Semaphore>,
+    proposals_max: u32,
+    pub(crate) timeout: Duration,
+    read_timeout: Duration,
+    entry_bytes_max: usize,
+    /// Whether this member is the only one.
+    pub(crate) alone: AtomicBool,
+    /// Shared requests for a read index: those of this member, and those of all members to the leader.
+    reads: Arc<Rounds>,
+    leader_reads: Arc<Rounds>,
+    /// Since when this member has been the leader.
+    pub(crate) leads_since: Mutex<Option<Instant>>,
+    /// Held during a membership change.
+    pub(crate) changing: tokio::sync::Mutex<()>,
+    /// Read index requests to a majority or to the leader.
+    pub(crate) read_rounds: AtomicU64,
+    pub(crate) quota: Quota,
+    pub(crate) watchman: Arc<Watchman>,
+    pub(crate) timeouts: Arc<Timeouts>,
+    pub(crate) silence: Silence,
+    pub(crate) elections: AtomicU64,
+    pub(crate) leader_changes: AtomicU64,
+    pub(crate) version: String,
+    /// Why this member's server does not serve clients.
+    pub(crate) unready: Mutex<Option<String>>,
+}
+
+/// The member to send a request to.
+pub(crate) enum Leader {
+    Here,
+    There(Arc<Link>),
+}
+
+/// The result of a request that only the leader can handle.
+type Asked<T> = BoxFuture<'static, Result<T, ProposeError>>;
+
+impl Core {
+    pub(crate) fn new(
+        config: &Config,
+        raft: Raft<TypeConfig, Machine>,
+        machine: Machine,
+        log: LogStore,
+        identity: Arc<Identity>,
+        Peers { links, watchman, timeouts }: Peers,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            store: machine.store().clone(),
+            raft,
+            machine,
+            log,
+            identity,
+            links,
+            batches: Arc::default(),
+            proposals: Arc::new(Semaphore::new(config.proposals_bytes_max as usize / PERMIT_BYTES)),
+            proposals_max: config.proposals_bytes_max / PERMIT_BYTES as u32,
+            timeout: config.proposal_timeout,
+            read_timeout: config.read_timeout,
+            entry_bytes_max: (config.segment_bytes / 2) as usize,
+            alone: AtomicBool::new(false),
+            reads: Arc::default(),
+            leader_reads: Arc::default(),
+            leads_since: Mutex::new(None),
+            changing: tokio::sync::Mutex::default(),
+            read_rounds: AtomicU64::new(0),
+            quota: Quota::new(config.quota_bytes, config.quota_exempt.clone()),
+            watchman,
+            silence: Silence::new(timeouts.clone()),
+            timeouts,
+            elections: AtomicU64::new(0),
+            leader_changes: AtomicU64::new(0),
+            version: config.version.clone(),
+            unready: Mutex::new(Some("is starting".to_owned())),
+        })
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.raft.server_metrics().borrow_watched().state == ServerState::Leader
+    }
+
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.raft.server_metrics().borrow_watched().current_leader
+    }
+
+    pub(crate) fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// A member's name for messages.
+    pub(crate) fn name_of(&self, id: u64) -> String {
+        let name = self.nodes().remove(&id).map(|node| node.name);
+        name.filter(|name| !name.is_empty()).unwrap_or_else(|| format!("{id:016x}"))
+    }
+
+    pub(crate) fn nodes(&self) -> BTreeMap<u64, PeerNode> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect()
+    }
+
+    /// Log position of the newest membership that includes this member, committed or not.
+    pub(crate) fn listed(&self) -> Option<LogId> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let lists = [&metrics.membership_config, &metrics.committed_membership_config];
+        let with_own = lists.into_iter().filter(|list| list.membership().get_node(&self.identity.id()).is_some());
+        with_own.filter_map(|list| *list.log_id()).max()
+    }
+
+    /// Whether the members have agreed that this one votes.
+    pub(crate) fn votes(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.committed_membership_config.voter_ids().any(|id| id == self.identity.id())
+    }
+
+    /// The leader, as far as this member knows.
+    fn find_leader(&self) -> Option<Leader> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let id = metrics.current_leader?;
+        if id == self.identity.id() {
+            return (metrics.state == ServerState::Leader).then_some(Leader::Here);
+        }
+        let node = metrics.membership_config.membership().get_node(&id)?;
+        Some(Leader::There(self.links.as_ref()?.get(id, &node.address)))
+    }
+
+    /// Sends a request to the leader, and to its successors, until one answers. It is repeated only if nothing happened
+    /// ([`ProposeError::NotLeader`], or a failing disk where others could lead).
+    pub(crate) async fn ask_leader<T>(
+        self: &Arc<Self>,
+        deadline: Instant,
+        ask: impl Fn(Leader) -> Asked<T>,
+    ) -> Result<T, ProposeError> {
+        let mut pause = LOOK_FIRST;
+        let mut changes = None;
+        loop {
+            let error = match self.find_leader() {
+                Some(leader) => match ask(leader).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(error) => error,
+                },
+                None => ProposeError::NotLeader { leader: None },
+            };
+            let elsewhere = match &error {
+                ProposeError::NotLeader { .. } => true,
+                ProposeError::Disk(_) => !self.alone.load(Ordering::Acquire),
+                _ => false,
+            };
+            if !elsewhere || self.proposals.is_closed() {
+                return Err(error);
+            }
+            if Instant::now() + pause >= deadline || self.identity.is_removed() {
+                return Err(match error {
+                    ProposeError::NotLeader { .. } => ProposeError::NoQuorum(self.why_no_leader()),
+                    other => other,
+                });
+            }
+            let changes = changes.get_or_insert_with(|| self.raft.server_metrics());
+            // Tries again whether the leader changed or not.
+            let _ = timeout(pause, changes.changed()).await;
+            pause = (pause * 2).min(LOOK_MAX);
+        }
+    }
+
+    pub(crate) fn why_no_leader(&self) -> String {
+        if self.identity.is_removed() {
+            return "this server was removed from the group".to_owned();
+        }
+        let nodes = self.nodes();
+        if nodes.is_empty() {
+            return "this server has not been added to a group yet".to_owned();
+        }
+        let failing = self.links.as_ref().map(|links| links.failing()).unwrap_or_default();
+        let missing: Vec<_> = nodes.keys().filter(|id| failing.contains(id)).map(|id| self.name_of(*id)).collect();
+        let of = nodes.len();
+        match missing.as_slice() {
+            [] => format!("no majority of its {of} servers elected one in time"),
+            names => format!("of its {of} servers, {} cannot be reached", names.join(", ")),
+        }
+    }
+
+    /// Waits until the proposals in flight leave room for one of this size.
+    pub(crate) async fn turn(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ProposeError> {
+        if bytes > self.entry_bytes_max {
+            return Err(ProposeError::TooLarge(bytes));
+        }
+        let permits = (bytes.div_ceil(PERMIT_BYTES) as u32).clamp(1, self.proposals_max);
+        // There is usually room. If others are waiting there is none: permits that are returned go to them.
+        if let Ok(turn) = self.proposals.clone().try_acquire_many_owned(permits) {
+            return Ok(turn);
+        }
+        match timeout(self.timeout, self.proposals.clone().acquire_many_owned(permits)).await {
+            Ok(Ok(turn)) => Ok(turn),
+            Ok(Err(_)) => Err(ProposeError::Stopped("it is shutting down".to_owned())),
+            Err(_) => Err(ProposeError::Overloaded),
+        }
+    }
+
+    /// Writes an encoded transaction through the leader, whoever that is, and returns when it is applied here.
+    pub(crate) async fn propose(self: &Arc<Self>, transaction: Bytes) -> Result<Outcome, ProposeError> {
+        let _turn = self.turn(transaction.len()).await?;
+        let give_up = Instant::now() + LEADER_TIMEOUT.min(self.timeout);
+        let (index, outcome) = self
+            .ask_leader(give_up, |leader| {
+                let (core, transaction) = (self.clone(), transaction.clone());
+                match leader {
+                    Leader::Here => Box::pin(async move { core.propose_here(transaction).await }),
+                    Leader::There(link) => Box::pin(async move { core.propose_there(&link, transaction).await }),
+                }
+            })
+            .await?;
+        // Clients must be able to read their writes here. If this member leads, the entry is already applied.
+        if self.machine.has_applied(index) {
+            return Ok(outcome);
+        }
+        match timeout(self.timeout, self.machine.wait_applied(index)).await {
+            Ok(()) => Ok(outcome),
+            Err(_) => Err(ProposeError::Timeout),
+        }
+    }
+
+    /// Writes an encoded transaction as the leader. Returns the index of its entry and the outcome.
+    pub(crate) async fn propose_here(&self, transaction: Bytes) -> Result<(u64, Outcome), ProposeError> {
+        self.log.admit(transaction.len() as u64).map_err(ProposeError::Disk)?;
+        self.quota.admit(&self.store, &transaction).map_err(ProposeError::NoSpace)?;
+        let alone = self.alone.load(Ordering::Acquire);
+        // The caller can repeat a refused write elsewhere, but not one that waits in the log of a deposed leader.
+        if !alone && self.time_left() == Some(Duration::ZERO) {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        let rounds = if alone { batch::ROUNDS_ALONE } else { batch::ROUNDS };
+        let raft = self.raft.clone();
+        self.answered(self.batches.propose(transaction, rounds, move |batch| batch::write(raft.clone(), batch))).await
+    }
+
+    /// Writes an encoded transaction through another member, the leader.
+    async fn propose_there(&self, link: &Arc<Link>, transaction: Bytes) -> Result<(u64, Outcome), ProposeError> {
+        let answer = self.answered(forward::propose(link, transaction, self.timeout)).await;
+        answer.map_err(|refusal| self.noted(refusal))
+    }
+
+    async fn answered(&self, answer: oneshot::Receiver<Answer>) -> Answer {
+        match timeout(self.timeout, answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => Err(ProposeError::Stopped("it is shutting down".to_owned())),
+            Err(_) => Err(ProposeError::Timeout),
+        }
+    }
+
+    /// Records the leader's alarm as this member's own.
+    fn noted(&self, refusal: ProposeError) -> ProposeError {
+        if matches!(refusal, ProposeError::NoSpace(_)) {
+            self.quota.refused(&self.store);
+        }
+        refusal
+    }
+
+    /// Returns when the store's state is at least as new as every write that was acknowledged before the call.
+    pub(crate) async fn read_barrier(self: &Arc<Self>) -> Result<(), ProposeError> {
+        // A write is acknowledged after it was applied, so a single member has nothing to wait for.
+        if self.alone.load(Ordering::Acquire) && self.leads() {
+            return Ok(());
+        }
+        let core = self.clone();
+        let index = self.reads.join(move || core.clone().read_round()).await?;
+        // The rounds have their own timeout; what remains is to catch up.
+        match timeout(self.timeout, self.machine.wait_applied(index)).await {
+            Ok(()) => Ok(()),
+            Err(_) => Err(ProposeError::NoQuorum("this server cannot catch up with it in time".to_owned())),
+        }
+    }
+
+    async fn read_round(self: Arc<Self>) -> Result<u64, ProposeError> {
+        let deadline = Instant::now() + self.read_timeout;
+        self.read_rounds.fetch_add(1, Ordering::Relaxed);
+        self.ask_leader(deadline, |leader| {
+            let core = self.clone();
+            match leader {
+                Leader::Here => Box::pin(async move { core.leader_read_index().await }),
+                Leader::There(link) => Box::pin(async move {
+                    let mut changes = core.raft.server_metrics();
+                    tokio::select! {
+                        index = core.ask_read_index(&link, deadline) => index,
+                        // A dead leader's connection may last longer than the election.
+                        _ = changes.wait_until(|now| now.current_leader != Some(link.id)) => {
+                            Err(ProposeError::NotLeader { leader: None })
+                        }
+                    }
+                }),
+            }
+        })
+        .await
+    }
+
+    /// As the leader, the index that a read beginning now has to wait for. Shared by all concurrent callers.
+    pub(crate) async fn leader_read_index(self: &Arc<Self>) -> Result<u64, ProposeError> {
+        // A read would send heartbeats.
+        if self.pauses_heartbeats() {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        let (raft, timeouts) = (self.raft.clone(), self.timeouts.clone());
+        let ask = move || {
+            let raft = raft.clone();
+            let read_index = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeouts.election());
+            async move {
+                // The round runs in its own task, so nobody drops this call half way.
+                match raft.get_read_log_id(read_index).await {
+                    Ok((read, _)) => Ok(read.index()),
+                    // This member does not lead, or no majority confirms it. Nothing was read.
+                    Err(RaftError::APIError(error)) => Err(ProposeError::NotLeader { leader: Some(error.to_string()) }),
+                    Err(RaftError::Fatal(error)) => Err(ProposeError::Stopped(error.to_string())),
+                }
+            }
+        };
+        self.leader_reads.join(ask).await
+    }
+
+    async fn ask_read_index(&self, link: &Arc<Link>, deadline: Instant) -> Result<u64, ProposeError> {
+        let mut client = link.client().await.map_err(not_sent)?;
+        let asking = client.read_index(link.request(crate::peer::proto::ReadIndexRequest {}));
+        // Asking twice does no harm, so every failure can be retried.
+        let late = |_| ProposeError::NotLeader { leader: None };
+        let reply = timeout_at(deadline, asking).await.map_err(late)?;
+        let reply = reply.map_err(|status| not_sent(link.failed(&status)))?.into_inner();
+        match reply.refusal.map(wire::read_refusal) {
+            None => Ok(reply.index),
+            // The leader stopped during the request.
+            Some(ProposeError::Timeout) => Err(ProposeError::NotLeader { leader: None }),
+            Some(error) => Err(error),
+        }
+    }
+
+    /// When a caller that waits for a leader gives up.
+    pub(crate) fn leader_deadline(&self) -> Instant {
+        Instant::now() + LEADER_TIMEOUT.min(self.timeout)
+    }
+}

@@ -1,0 +1,85 @@
+//! Durable, replicated application of transactions to an [`mvcc::Store`], built on openraft, which only this crate
+//! uses.
+//!
+//! A write is acknowledged when its log entry is on stable storage on a majority and applied. Entries of all concurrent
+//! callers go to disk in one frame with one fdatasync. The state is in memory; checkpoints of it go to redb in the
+//! background, with the applied index in the same transaction, and the log before a checkpoint is dropped. A single
+//! server is a group of one from its first start. It needs no timers, so an idle node does nothing.
+//!
+//! Every member accepts writes and consistent reads. A write is forwarded to the leader and returns when the member
+//! that received it has applied it too, so clients can read their writes there. It is sent to a second leader only if
+//! the first certainly did not accept it; otherwise the caller is told that it may still happen. For a read, a member
+//! asks the leader for the index to wait for, once for all its concurrent readers. Only the newest state is asked for:
+//! reads that accept an older one are served locally, even without a majority. Revisions are the same on all members,
+//! so a client can continue its watch on another one.
+//!
+//! The crate knows nothing about the meaning of keys and values.
+//!
+//! Members compare their states by digests that are updated with every change, and a member that differs steps down.
+//! The state has a size limit, beyond which only writes that shrink it are accepted.
+//!
+//! Start reading at [`Node::open`]; then `log` (what is durable and when), `machine` and `checkpoint`; for groups
+//! `core` (finding the leader), `peer` and `serving` (the network), `members` and `caretaker` (background duties of the leader),
+//! `election` and `timing` (timers), `integrity` and `quota`; [`verify()`] for the files of a stopped server.
+//!
+//! # Decisions
+//! - **Own log files, redb only for checkpoints.** redb copies pages: a small durable commit writes 33 KB and takes
+//!   0.20 ms, where a frame appended to a preallocated file takes 0.11 ms; for 100 entries it is 0.58 against 0.19 ms.
+//!   So the log is a chain of zero-filled, recycled segment files. They consist of frames, each with a CRC and a
+//!   sequence number, by which our own code tells torn writes from damage (see `log::recovery`).
+//! - **The vote is in the log**, and each segment begins with the newest one, so there is no second file to sync.
+//! - **Space is allocated before it is needed.** The next segment is filled with zeros ahead of time, so a full disk is
+//!   noticed before anything is proposed, and a write fails as a whole.
+//! - **Connections are made here, not by tonic's transport.** A write may be retried only if the first request was
+//!   certainly not sent; tonic's channel hides that behind a queue. So the generated code uses hyper's HTTP/2 directly,
+//!   with one connection per peer, and another one to send the whole state.
+//! - **Members are identified by a fixed name** in their certificates, not by their address, which may change.
+//! - **Learners are only temporary**: the leader promotes or removes them, so a joiner that died never stays behind,
+//!   even if the leader changes.
+//! - **No lease reads.** A read index costs a round trip, which all concurrent readers share. A lease would be safe
+//!   only if no process were ever suspended between checking its clock and answering.
+
+mod batch;
+mod caretaker;
+mod checkpoint;
+mod checkpointer;
+mod complete;
+mod config;
+mod core;
+mod directory;
+mod disk;
+mod election;
+mod errors;
+mod identity;
+mod integrity;
+mod leadership;
+mod log;
+mod machine;
+mod members;
+mod node;
+pub mod offline;
+mod overlay;
+mod peer;
+mod quota;
+mod rounds;
+mod serving;
+mod silence;
+mod start;
+mod timing;
+mod types;
+mod verify;
+mod watchman;
+
+#[cfg(test)]
+mod tests;
+
+pub use config::{Config, Statistics};
+pub use directory::{DataDirectory, OpenError};
+pub use disk::{Disk, DiskFile, RealDisk};
+pub use errors::ProposeError;
+pub use log::SyncHistogram;
+pub use node::Node;
+pub use peer::{Member, PEER_SERVER_NAME, PeerConfig};
+pub use timing::Timing;
+pub use verify::{Problem, Verified, verify};
+pub use watchman::{Integrity, StateReport};

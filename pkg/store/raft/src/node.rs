@@ -1,0 +1,423 @@
+//! A member: its log, state machine and openraft put together.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use mvcc::{Outcome, Store, Transaction};
+use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::caretaker::{self, Patience, take_care};
+use crate::checkpointer::{checkpoint, keep_checkpointing};
+use crate::complete::complete;
+use crate::config::{Config, Statistics};
+use crate::core::Core;
+use crate::directory::{DataDirectory, OpenError, unlikely_twice};
+use crate::disk::{Disk, RealDisk};
+use crate::election::run_timers;
+use crate::errors::ProposeError;
+use crate::identity::Identity;
+use crate::integrity::keep_watch;
+use crate::leadership;
+use crate::members::Change;
+use crate::peer::{Dial, Links, Member, Peers, Tcp};
+use crate::serving::{Server, Service};
+use crate::start::{become_ready, form, load, not_ready, start_raft};
+use crate::timing::Timeouts;
+use crate::types::TypeConfig;
+use crate::watchman::{Integrity, StateReport};
+
+/// A running member. Dropping it does not stop it; [`shutdown`](Self::shutdown) does.
+pub struct Node {
+    core: Arc<Core>,
+    server: Option<Server>,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
+    directory: Mutex<Option<DataDirectory>>,
+}
+
+/// How long the start of a group of one may take.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Between two checks whether this member votes.
+const LOOK: Duration = Duration::from_millis(50);
+
+/// The parts of a member besides its configuration.
+pub(crate) struct Parts {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) directory: Option<DataDirectory>,
+    pub(crate) dial: Arc<dyn Dial>,
+    pub(crate) patience: Patience,
+}
+
+impl Node {
+    /// Opens the member in its directory. At its first start it forms a group of one, unless it is to join another.
+    ///
+    /// When this returns, a single member is ready: it accepts writes, and everything acknowledged before is applied. A
+    /// member that has peers, or is to join a group, is listening; [`ready`](Self::ready) waits for the rest.
+    pub async fn open(config: Config) -> Result<Self, OpenError> {
+        let path = config.data_dir.clone();
+        let opening = tokio::task::spawn_blocking(move || DataDirectory::open(&path));
+        let directory = opening.await.map_err(|error| not_ready(&config.data_dir, &error))??;
+        let path = directory.path().to_owned();
+        let identity = Identity::new(directory.node_id(), directory.cluster_id(), Some(path.clone()))
+            .after(directory.marker().earlier.clone());
+        let parts = Parts {
+            disk: Arc::new(RealDisk::new(path)),
+            identity: Arc::new(identity),
+            directory: Some(directory),
+            dial: Arc::new(Tcp),
+            patience: Patience::default(),
+        };
+        Self::start(config, parts).await
+    }
+
+    /// Opens the member on any disk.
+    #[cfg(test)]
+    pub(crate) async fn open_on(config: Config, disk: Arc<dyn Disk>, node_id: u64) -> Result<Self, OpenError> {
+        let identity = Arc::new(Identity::new(node_id, Some(1), None));
+        let parts = Parts { disk, identity, directory: None, dial: Arc::new(Tcp), patience: Patience::default() };
+        Self::start(config, parts).await
+    }
+
+    pub(crate) async fn start(config: Config, parts: Parts) -> Result<Self, OpenError> {
+        let Parts { disk, identity, directory, dial, patience } = parts;
+        let started = Instant::now();
+        let store = Store::new(config.limits.clone());
+        let (log, machine) = {
+            let (for_load, store) = (config.clone(), store.clone());
+            let loading = tokio::task::spawn_blocking(move || load(&for_load, &disk, store));
+            loading.await.map_err(|error| not_ready(&config.data_dir, &error))??
+        };
+        let loaded = started.elapsed();
+        let timeouts = Arc::new(Timeouts::new(config.timing));
+        let links =
+            config.peers.as_ref().map(|peers| Links::new(&peers.client, dial, identity.clone(), timeouts.clone()));
+        let peers = Peers { links, watchman: Arc::default(), timeouts };
+        let raft = start_raft(&config, identity.id(), peers.clone(), log.clone(), machine.clone()).await?;
+        let core = Core::new(&config, raft, machine, log, identity, peers);
+        let server = config.peers.as_ref().map(|peers| Server::start(peers, Service::new(core.clone())));
+        let node = Self { core, server, tasks: Mutex::default(), directory: Mutex::new(directory) };
+        node.follow_membership();
+        node.look_after(&config, patience);
+        let core = &node.core;
+        let ready = tokio::select! {
+            ready = timeout(READY_TIMEOUT, complete(begin(core.clone(), config.clone()))) => {
+                let late = Err("no leader was elected in time".to_owned());
+                ready.unwrap_or(late).map_err(|detail| OpenError::NotReady { path: config.data_dir.clone(), detail })
+            }
+            // Startup does not wait for a failing disk; a running store does.
+            error = core.log.failure() => Err(OpenError::io(&config.data_dir, error)),
+        };
+        match ready {
+            Ok(()) => {
+                let (keys, revision) = (core.store.statistics().keys, core.store.revision().get());
+                tracing::info!(keys, revision, ?loaded, ready = ?started.elapsed(), "opened the store");
+                Ok(node)
+            }
+            Err(error) => {
+                node.shutdown().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// This member's identity. It is stored in the data directory and never reused.
+    pub fn id(&self) -> u64 {
+        self.core.identity.id()
+    }
+
+    /// The cluster's identity; none for a joiner that has not been contacted yet.
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.core.identity.cluster()
+    }
+
+    /// The cluster's previous numbers, from before it was restored or reset, newest first.
+    pub fn earlier_clusters(&self) -> Vec<u64> {
+        self.core.identity.earlier().to_vec()
+    }
+
+    /// The identities of all members, as far as this one knows.
+    pub fn member_ids(&self) -> Vec<u64> {
+        self.core.nodes().into_keys().collect()
+    }
+
+    /// Returns when this member votes, knows its leader, and has applied every write that was acknowledged before the
+    /// call.
+    pub async fn ready(&self, within: Duration) -> Result<(), ProposeError> {
+        let ready = async {
+            loop {
+                let votes = self.core.members_here().iter().any(|member| member.id == self.id() && member.voter);
+                if votes && self.core.read_barrier().await.is_ok() {
+                    return Ok(());
+                }
+                if self.is_removed() {
+                    return Err(ProposeError::Membership("this server was removed from the group".to_owned()));
+                }
+                tokio::time::sleep(LOOK).await;
+            }
+        };
+        let late = |_| ProposeError::NoQuorum(self.core.why_no_leader());
+        timeout(within, ready).await.map_err(late)?
+    }
+
+    /// The members as seen by the leader. If there is none, as seen by this member, and then none counts as reachable.
+    pub async fn members(&self) -> Vec<Member> {
+        self.core.members().await
+    }
+
+    /// Adds a member that was opened with [`Config::join`] and is listening. Returns when the group knows it. The
+    /// leader promotes it to voter when it has caught up, and removes it if it is silent for 30 s or needs more than 10
+    /// minutes.
+    ///
+    /// For an existing member this changes name and address. If another member has the name, that one is removed if it
+    /// has been silent for 5 s; otherwise the request is [refused](ProposeError::Membership).
+    pub async fn add_member(&self, id: u64, name: &str, address: &str) -> Result<(), ProposeError> {
+        self.core.change(Change::Add { id, name: name.to_owned(), address: address.to_owned() }).await
+    }
+
+    /// Removes a member for good; it can return only with an empty data directory, as a new member. Refused if the
+    /// others would not be a majority of the remaining group, or if there are no others.
+    pub async fn remove_member(&self, id: u64) -> Result<(), ProposeError> {
+        self.core.change(Change::Remove { id }).await
+    }
+
+    /// Whether the others said that this member was removed or [replaced](Self::is_replaced).
+    pub fn is_removed(&self) -> bool {
+        self.core.identity.is_removed()
+    }
+
+    /// Whether a server said that the cluster was reset or restored without this member.
+    pub fn is_replaced(&self) -> bool {
+        self.core.identity.is_replaced()
+    }
+
+    /// Returns when [`is_removed`](Self::is_removed) becomes true.
+    pub async fn removed(&self) {
+        self.core.identity.removed().await;
+    }
+
+    /// The leader, as far as this member knows.
+    pub fn leader(&self) -> Option<u64> {
+        self.core.leader()
+    }
+
+    /// Follows whether this member leads. A leader that no majority answers any more stops being one after an
+    /// election timeout. The channel closes when the member stops.
+    pub fn leadership(&self) -> watch::Receiver<bool> {
+        let (sender, receiver) = watch::channel(self.core.time_left().is_some_and(|left| !left.is_zero()));
+        self.tasks.lock().push(tokio::spawn(leadership::follow(self.core.clone(), sender)));
+        receiver
+    }
+
+    /// Transfers leadership to another member if this one leads and another can. Returns true if this member no longer
+    /// leads.
+    pub async fn hand_over(&self) -> bool {
+        caretaker::hand_over(&self.core).await
+    }
+
+    #[cfg(test)]
+    pub(crate) fn core(&self) -> &Arc<Core> {
+        &self.core
+    }
+
+    /// The state, for reading and watching; writes go through [`propose`](Self::propose).
+    pub fn store(&self) -> &Arc<Store> {
+        &self.core.store
+    }
+
+    /// Writes a transaction to the log of a majority, applies it and returns the outcome. Works on any member: the
+    /// leader does the write, and the call returns when this member has applied it too. During an election it waits for
+    /// up to ten seconds. A transaction that may have reached one leader is never sent to another.
+    pub async fn propose(&self, transaction: &Transaction) -> Result<Outcome, ProposeError> {
+        self.core.propose(transaction.encode()).await
+    }
+
+    /// Returns when the store's state is at least as new as every write that was acknowledged before the call, on any
+    /// member. Without it, reads of [`store`](Self::store) return what has arrived here so far, even if there is no
+    /// leader.
+    pub async fn read_barrier(&self) -> Result<(), ProposeError> {
+        self.core.read_barrier().await
+    }
+
+    /// Whether this member is the only one, so that its state is always the newest.
+    pub fn is_alone(&self) -> bool {
+        self.core.alone.load(Ordering::Acquire)
+    }
+
+    /// All members with the statistics of their states. The states are compared at this member's revision.
+    pub async fn states(&self) -> Vec<(Member, Option<StateReport>)> {
+        self.core.states().await
+    }
+
+    /// The result of the last comparison of the members' states, which happens every few minutes.
+    pub fn integrity(&self) -> Integrity {
+        self.core.watchman.known()
+    }
+
+    /// Whether the state has reached its size limit, so that only writes that shrink it are accepted.
+    pub fn is_full(&self) -> bool {
+        self.core.quota.alarm(&self.core.store)
+    }
+
+    /// Sets [`StateReport::unready`]. A member begins with "is starting".
+    pub fn set_unready(&self, reason: Option<&str>) {
+        *self.core.unready.lock() = reason.map(str::to_owned);
+    }
+
+    /// Counters and sizes.
+    pub fn statistics(&self) -> Statistics {
+        let core = &self.core;
+        let counters = core.log.counters();
+        let (checkpoints, checkpoint_failures) = core.machine.checkpoints();
+        Statistics {
+            fsyncs: counters.fsyncs.load(Ordering::Relaxed),
+            sync_times: counters.sync_times.histogram(),
+            elections: core.elections.load(Ordering::Relaxed),
+            leader_changes: core.leader_changes.load(Ordering::Relaxed),
+            election_timeout: core.timeouts.election(),
+            unreachable_peers: core.links.as_ref().map_or(0, |links| links.failing().len() as u64),
+            frames: counters.frames.load(Ordering::Relaxed),
+            log_bytes: counters.bytes.load(Ordering::Relaxed),
+            log_failures: counters.failures.load(Ordering::Relaxed),
+            log_size: core.log.size(),
+            checkpoints,
+            checkpoint_failures,
+            checkpoint_size: core.machine.checkpoint_size(),
+            applied_index: core.machine.applied().map_or(0, |log_id| log_id.index()),
+            read_rounds: core.read_rounds.load(Ordering::Relaxed),
+            quota_bytes: core.quota.bytes(),
+            store: core.store.statistics(),
+        }
+    }
+
+    /// Writes a checkpoint now, so that the next start has no log to replay.
+    pub async fn checkpoint(&self) -> Result<(), String> {
+        checkpoint(&self.core).await
+    }
+
+    /// Stops the member. If it leads, another one takes over first. Everything acknowledged is already durable; the
+    /// final checkpoint only speeds up the next start.
+    pub async fn shutdown(&self) {
+        self.core.proposals.close();
+        self.tasks.lock().drain(..).for_each(|task| task.abort());
+        if self.core.leads() && self.core.nodes().len() > 1 && !self.hand_over().await {
+            tracing::warn!("no other server took over leadership before shutdown");
+        }
+        self.stop().await;
+    }
+
+    /// Stops without telling the others.
+    #[cfg(test)]
+    pub(crate) async fn abort(&self) {
+        self.core.proposals.close();
+        self.tasks.lock().drain(..).for_each(|task| task.abort());
+        self.stop().await;
+    }
+
+    async fn stop(&self) {
+        if let Some(server) = &self.server {
+            server.close().await;
+        }
+        let raft = self.core.raft.clone();
+        tokio::select! {
+            stopped = complete(async move { raft.shutdown().await }) => if let Err(error) = stopped {
+                tracing::warn!(%error, "the raft core did not stop cleanly");
+            },
+            // The core may be waiting for a vote to be written by a log that cannot write; then the log has to be
+            // closed first.
+            () = self.give_up_failing_log() => {}
+        }
+        if let Some(links) = &self.core.links {
+            links.close();
+        }
+        self.core.store.close();
+        let (machine, log) = (self.core.machine.clone(), self.core.log.clone());
+        let closing = tokio::task::spawn_blocking(move || {
+            if let Err(error) = machine.write_checkpoint() {
+                tracing::warn!(%error, "cannot write a checkpoint at shutdown; the next start replays the log instead");
+            }
+            machine.close();
+            log.close();
+        });
+        if let Err(error) = closing.await {
+            tracing::warn!(%error, "closing the store failed");
+        }
+        // Comes last, because from here on another process may open the directory.
+        self.directory.lock().take();
+    }
+
+    /// Closes the log if it cannot write. Never returns.
+    async fn give_up_failing_log(&self) {
+        self.core.log.failure().await;
+        let log = self.core.log.clone();
+        if let Err(error) = tokio::task::spawn_blocking(move || log.close()).await {
+            tracing::warn!(%error, "closing the log failed");
+        }
+        std::future::pending().await
+    }
+
+    /// Keeps what depends on the membership up to date.
+    fn follow_membership(&self) {
+        let core = self.core.clone();
+        let mut metrics = core.raft.server_metrics();
+        let adapt = move |core: &Core| {
+            let nodes = core.nodes();
+            core.identity.note_listed(core.listed());
+            let alone = nodes.len() == 1 && nodes.contains_key(&core.identity.id());
+            core.alone.store(alone, Ordering::Release);
+            if let Some(links) = &core.links {
+                links.follow(&nodes);
+            }
+        };
+        adapt(&core);
+        self.tasks.lock().push(tokio::spawn(async move {
+            while metrics.changed().await.is_ok() {
+                adapt(&core);
+            }
+        }));
+    }
+
+    fn look_after(&self, config: &Config, patience: Patience) {
+        let own = config.peers.as_ref().map(|peers| (peers.name.clone(), peers.advertise.clone()));
+        let care = tokio::spawn(take_care(self.core.clone(), own, patience));
+        let watch = tokio::spawn(keep_watch(self.core.clone(), config.compare_every));
+        let timers = tokio::spawn(run_timers(self.core.clone()));
+        let checkpoints = tokio::spawn(keep_checkpointing(self.core.clone()));
+        self.tasks.lock().extend([care, watch, timers, checkpoints]);
+    }
+}
+
+/// Forms a group of one at the first start, and waits until a group of one is ready at every start.
+async fn begin(core: Arc<Core>, config: Config) -> Result<(), String> {
+    let raft = core.raft.clone();
+    let new = !raft.is_initialized().await.map_err(|error| error.to_string())?;
+    if new && config.join {
+        // It becomes a member when a group adds it.
+        return Ok(());
+    }
+    if core.identity.cluster().is_none() {
+        core.identity.adopt(unlikely_twice()).map_err(|error| error.to_string())?;
+    }
+    if new {
+        form(&raft, core.identity.id(), &config).await?;
+    }
+    let id = core.identity.id();
+    let standing = move |state: &openraft::RaftState<TypeConfig>| {
+        let (newest, agreed) = (state.membership_state.effective(), state.membership_state.committed());
+        let listed = [newest, agreed].iter().any(|members| members.get_node(&id).is_some());
+        (listed, newest.get_node(&id).is_some() && newest.nodes().count() == 1)
+    };
+    let (listed, alone) = raft.with_raft_state(standing).await.map_err(|error| error.to_string())?;
+    if !listed && !config.join {
+        core.identity.note_removed();
+        return Ok(());
+    }
+    if alone {
+        return become_ready(raft).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,309 @@
+//! Handles requests from other members.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::FuturesOrdered;
+use futures::{Stream, StreamExt};
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::timeout;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::complete::complete;
+use crate::core::Core;
+use crate::errors::ProposeError;
+use crate::members::Change;
+use crate::peer::proto::peer_server::Peer;
+use crate::peer::snapshot::{Incoming, KEEP};
+use crate::peer::{CLUSTER, FROM, LISTED, Member, REMOVED, REPLACED, TO, proto, wire};
+use crate::types::LogId;
+
+/// A transfer of the state ends if its sender is silent for this long.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The server side of the peer protocol.
+#[derive(Clone)]
+pub(crate) struct Service {
+    core: Arc<Core>,
+    incoming: Incoming,
+}
+
+/// The kind of a request, which determines who may send it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum For {
+    /// From a leader to its followers. A leader is recognized by its term, even if this member does not know it yet.
+    Following,
+    /// Only members may send it.
+    Member,
+}
+
+impl Service {
+    pub(crate) fn new(core: Arc<Core>) -> Self {
+        Self { core, incoming: Incoming::default() }
+    }
+
+    /// Checks that a request is meant for this member, comes from its cluster, and that the sender still belongs to it.
+    /// Returns the sender.
+    fn admit<T>(&self, request: &Request<T>, what: For) -> Result<u64, Status> {
+        let number = |key: &str| {
+            let text = request.metadata().get(key).and_then(|value| value.to_str().ok());
+            text.and_then(|text| u64::from_str_radix(text, 16).ok())
+                .ok_or_else(|| Status::invalid_argument(format!("request without {key}")))
+        };
+        let (cluster, from, to) = (number(CLUSTER)?, number(FROM)?, number(TO)?);
+        let identity = &self.core.identity;
+        if identity.replaces(cluster) {
+            let why = "this server was reset or restored, and the other's data is older";
+            return Err(marked(why.to_owned(), REPLACED, "true"));
+        }
+        let listed = request.metadata().get(LISTED).and_then(|value| wire::read_place(value.to_str().ok()?));
+        if to != identity.id() {
+            // The intended member may be gone and this one may have its address. Perhaps nobody else is left to tell
+            // the sender that it was removed.
+            if identity.cluster() == Some(cluster) {
+                self.refuse_who_left(from, listed)?;
+            }
+            return Err(Status::failed_precondition(format!("this is member {:016x}, not {to:016x}", identity.id())));
+        }
+        // A joiner accepts the first cluster that adds it; only its members have certificates of the peers' authority.
+        let own = match identity.cluster() {
+            Some(own) => own,
+            None if cluster == 0 || what != For::Following => {
+                return Err(Status::failed_precondition("this server does not belong to a cluster yet"));
+            }
+            None => identity.adopt(cluster).map_err(|error| Status::unavailable(error.to_string()))?,
+        };
+        // A joiner that does not know its cluster yet sends no requests.
+        if cluster != own {
+            return Err(Status::permission_denied(format!(
+                "this server belongs to cluster {own:016x}, the other to cluster {cluster:016x}"
+            )));
+        }
+        if what == For::Member {
+            self.refuse_who_left(from, listed)?;
+        }
+        if let Some(links) = &self.core.links {
+            links.heard_of(from);
+        }
+        Ok(from)
+    }
+
+    async fn receive(&self, from: u64, mut chunks: Streaming<proto::SnapshotChunk>) -> Result<proto::Vote, Status> {
+        let mut receiving = None;
+        loop {
+            let late = |_| Status::deadline_exceeded("the sender of the state stopped sending");
+            let message = timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(late)??;
+            let mut message = message.ok_or_else(|| Status::data_loss("the state is incomplete"))?;
+            let receiving = match (&receiving, message.header.take()) {
+                (Some(receiving), _) => receiving,
+                (None, Some(header)) => &*receiving.insert(self.incoming.begin(from, header)),
+                (None, None) => return Err(Status::invalid_argument("state without its header")),
+            };
+            let taken = receiving.take(&message).map_err(|error| Status::data_loss(error.to_string()))?;
+            if let Some((vote, snapshot)) = taken {
+                let raft = self.core.raft.clone();
+                let installing = complete(async move { raft.install_full_snapshot(vote, snapshot).await });
+                let installed = installing.await.map_err(|error| Status::unavailable(error.to_string()))?;
+                return Ok(wire::vote(&installed.vote));
+            }
+        }
+    }
+
+    /// Refuses a member that was removed: a membership without it was committed at a later log position than `listed`,
+    /// the newest that includes it.
+    fn refuse_who_left(&self, member: u64, listed: Option<LogId>) -> Result<(), Status> {
+        let metrics = self.core.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let agreed = &metrics.committed_membership_config;
+        match (listed, agreed.log_id()) {
+            (Some(listed), Some(place)) if listed < *place && agreed.membership().get_node(&member).is_none() => {
+                Err(marked(format!("member {member:016x} was removed from the cluster"), REMOVED, &wire::place(place)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes a transaction for another member.
+    async fn write(&self, transaction: Bytes) -> proto::ProposeReply {
+        let done = async {
+            self.only_leader()?;
+            let _turn = self.core.turn(transaction.len()).await?;
+            self.core.propose_here(transaction).await
+        };
+        match done.await {
+            Ok((index, outcome)) => proto::ProposeReply { index, outcome: outcome.encode(), refusal: None },
+            Err(error) => proto::ProposeReply { refusal: Some(wire::refusal(&error)), ..Default::default() },
+        }
+    }
+
+    fn only_leader(&self) -> Result<(), ProposeError> {
+        // Requests are forwarded only once: the sender has to find the leader itself.
+        if self.core.leads() { Ok(()) } else { Err(ProposeError::NotLeader { leader: None }) }
+    }
+}
+
+/// A refusal with metadata that the sender evaluates.
+fn marked(why: String, mark: &'static str, value: &str) -> Status {
+    let mut status = Status::permission_denied(why);
+    // Hexadecimal digits and points are always valid.
+    if let Ok(value) = MetadataValue::try_from(value) {
+        status.metadata_mut().insert(mark, value);
+    }
+    status
+}
+
+#[tonic::async_trait]
+impl Peer for Service {
+    type AppendStream = Pin<Box<dyn Stream<Item = Result<proto::AppendReply, Status>> + Send>>;
+    type ProposeManyStream = Pin<Box<dyn Stream<Item = Result<proto::ProposeReply, Status>> + Send>>;
+
+    async fn append(
+        &self,
+        request: Request<Streaming<proto::AppendRequest>>,
+    ) -> Result<Response<Self::AppendStream>, Status> {
+        self.admit(&request, For::Following)?;
+        // An unreadable message ends the stream, like a broken connection.
+        let requests = request.into_inner().map(|message| {
+            let message = message.map_err(|status| io::Error::other(status.to_string()))?;
+            wire::read_append_request(message).map_err(io::Error::other)
+        });
+        let requests = requests.scan((), |(), request| {
+            if let Err(error) = &request {
+                tracing::debug!(%error, "a leader's stream broke");
+            }
+            std::future::ready(request.ok())
+        });
+        let core = self.core.clone();
+        let requests = requests.inspect(move |request| {
+            if request.vote.leader_id.term >= core.vote().leader_id.term {
+                core.silence.end();
+            }
+        });
+        let replies = self.core.raft.stream_append(requests).map(|result| match result {
+            Ok(result) => Ok(wire::append_reply(&result)),
+            Err(error) => Err(Status::unavailable(format!("the store has stopped: {error}"))),
+        });
+        Ok(Response::new(Box::pin(replies)))
+    }
+
+    async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
+        self.admit(&request, For::Member)?;
+        let (request, pre) = wire::read_vote_request(request.into_inner())?;
+        let asking = complete(self.core.clone().answer_vote(request, pre));
+        Ok(Response::new(wire::vote_reply(&asking.await.map_err(wire::stopped)?)))
+    }
+
+    async fn transfer_leadership(
+        &self,
+        request: Request<proto::TransferRequest>,
+    ) -> Result<Response<proto::TransferReply>, Status> {
+        self.admit(&request, For::Following)?;
+        let request = wire::read_transfer_request(request.into_inner())?;
+        if *request.from_leader() == self.core.vote() {
+            let to = self.core.name_of(*request.to_node_id());
+            tracing::info!(to, "the leader asks for an election to transfer its leadership");
+            self.core.silence.give_up();
+        }
+        let raft = self.core.raft.clone();
+        let asking = complete(async move { raft.handle_transfer_leader(request).await });
+        let answer = asking.await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let refused = answer.err().map(|error| error.to_string()).unwrap_or_default();
+        Ok(Response::new(proto::TransferReply { refused }))
+    }
+
+    async fn snapshot_progress(
+        &self,
+        request: Request<proto::SnapshotProgressRequest>,
+    ) -> Result<Response<proto::SnapshotProgressReply>, Status> {
+        let from = self.admit(&request, For::Following)?;
+        let chunks = self.incoming.progress(from, request.get_ref().id);
+        Ok(Response::new(proto::SnapshotProgressReply { chunks }))
+    }
+
+    async fn snapshot(
+        &self,
+        request: Request<Streaming<proto::SnapshotChunk>>,
+    ) -> Result<Response<proto::SnapshotReply>, Status> {
+        let from = self.admit(&request, For::Following)?;
+        let received = self.receive(from, request.into_inner()).await;
+        if let Err(error) = &received {
+            tracing::warn!(error = error.message(), from = format!("{from:016x}"), "received an incomplete state");
+            let incoming = self.incoming.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(KEEP).await;
+                incoming.forget_old();
+            });
+        }
+        Ok(Response::new(proto::SnapshotReply { vote: Some(received?) }))
+    }
+
+    async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeReply>, Status> {
+        self.admit(&request, For::Member)?;
+        Ok(Response::new(self.write(request.into_inner().transaction).await))
+    }
+
+    async fn propose_many(
+        &self,
+        request: Request<proto::ProposeManyRequest>,
+    ) -> Result<Response<Self::ProposeManyStream>, Status> {
+        self.admit(&request, For::Member)?;
+        let write = |transaction| {
+            let service = self.clone();
+            async move { Ok(service.write(transaction).await) }
+        };
+        let replies: FuturesOrdered<_> = request.into_inner().transactions.into_iter().map(write).collect();
+        Ok(Response::new(Box::pin(replies)))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<proto::ReadIndexRequest>,
+    ) -> Result<Response<proto::ReadIndexReply>, Status> {
+        self.admit(&request, For::Member)?;
+        let asked = async {
+            self.only_leader()?;
+            self.core.leader_read_index().await
+        };
+        Ok(Response::new(match asked.await {
+            Ok(index) => proto::ReadIndexReply { index, refusal: None },
+            Err(error) => proto::ReadIndexReply { index: 0, refusal: Some(wire::refusal(&error)) },
+        }))
+    }
+
+    async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeReply>, Status> {
+        use proto::change_request::Change as Sent;
+        self.admit(&request, For::Member)?;
+        let change = match request.into_inner().change {
+            Some(Sent::Add(proto::Addition { id, name, address })) => Change::Add { id, name, address },
+            Some(Sent::Remove(id)) => Change::Remove { id },
+            None => return Err(Status::invalid_argument("empty change")),
+        };
+        let done = async {
+            self.only_leader()?;
+            self.core.change_here(change).await
+        };
+        let refusal = done.await.err().map(|error| wire::refusal(&error));
+        Ok(Response::new(proto::ChangeReply { refusal }))
+    }
+
+    async fn state(&self, request: Request<proto::StateRequest>) -> Result<Response<proto::StateReply>, Status> {
+        self.admit(&request, For::Member)?;
+        let proto::StateRequest { index, revision } = request.into_inner();
+        Ok(Response::new(wire::state(self.core.report_at(index, revision).await)))
+    }
+
+    async fn members(&self, request: Request<proto::MembersRequest>) -> Result<Response<proto::MembersReply>, Status> {
+        self.admit(&request, For::Member)?;
+        Ok(Response::new(match self.only_leader() {
+            Ok(()) => {
+                let members: Vec<Member> = self.core.members_here();
+                proto::MembersReply { members: members.iter().map(wire::member).collect(), refusal: None }
+            }
+            Err(error) => proto::MembersReply { members: Vec::new(), refusal: Some(wire::refusal(&error)) },
+        }))
+    }
+}

@@ -1,0 +1,119 @@
+//! A member's knowledge about its own state, which [`crate::integrity`] keeps up to date.
+
+use mvcc::Digest;
+use parking_lot::Mutex;
+
+/// Result of comparing the members' states.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Integrity {
+    /// The revision that was last compared; 0 before the first comparison.
+    pub revision: u64,
+    /// Names of the members whose state differs from the majority's, or of all that differ if there is no majority.
+    pub differing: Vec<String>,
+    /// This member is among them.
+    pub own: bool,
+    /// There is no majority, so nobody can tell which state is right.
+    pub unclear: bool,
+    /// The damage found in this member's memory, if any.
+    pub damaged: Option<String>,
+}
+
+impl Integrity {
+    /// Whether this member's state may be given to others.
+    pub fn is_trusted(&self) -> bool {
+        !self.own && self.damaged.is_none()
+    }
+
+    /// A description of what is wrong with this member.
+    pub fn problem(&self) -> Option<String> {
+        const REMEDY: &str = "remove it with `coracle server remove` and let it join again with an empty folder";
+        if let Some(damaged) = &self.damaged {
+            return Some(format!("memory corruption on this server: {damaged}; restart it on a healthy machine"));
+        }
+        match (self.own, self.unclear) {
+            (false, _) => None,
+            (true, false) => Some(format!(
+                "the state of this server differs from the others' at revision {}; {REMEDY}",
+                self.revision
+            )),
+            (true, true) => Some(format!(
+                "the states of {} differ at revision {}, and which is right cannot be told; find the wrong one, then {REMEDY}",
+                self.differing.join(" and "),
+                self.revision
+            )),
+        }
+    }
+}
+
+/// Statistics of one member's state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StateReport {
+    /// Index of the newest applied log entry.
+    pub applied: u64,
+    /// The newest revision.
+    pub revision: u64,
+    /// Number of keys.
+    pub keys: u64,
+    /// Bytes of the newest versions of all keys.
+    pub bytes: u64,
+    /// Bytes of the history.
+    pub history_bytes: u64,
+    /// Size of the log files in bytes.
+    pub log_bytes: u64,
+    /// Size of the checkpoint file in bytes.
+    pub checkpoint_bytes: u64,
+    /// Syncs of the log since startup.
+    pub fsyncs: u64,
+    /// Checkpoints since startup.
+    pub checkpoints: u64,
+    /// Failed checkpoints since startup.
+    pub checkpoint_failures: u64,
+    /// Size limit of the state in bytes; 0 for no limit.
+    pub quota_bytes: u64,
+    /// The limit was reached.
+    pub quota_alarm: bool,
+    /// The digest of the state at the requested revision; none if the member does not know it.
+    pub digest: Option<Digest>,
+    /// The member's own description of what is wrong with it.
+    pub problem: Option<String>,
+    /// Why its disk refuses writes at present.
+    pub disk_problem: Option<String>,
+    /// Why its server does not serve clients, as the predicate of a sentence.
+    pub unready: Option<String>,
+    /// Its program's version. Earlier versions report neither this nor the two fields before.
+    pub version: Option<String>,
+    /// It has applied all entries that the asker had, but is at an older revision.
+    pub(crate) behind: bool,
+}
+
+/// Result of this member's checks, shared with code that must not serve a wrong state.
+#[derive(Default)]
+pub(crate) struct Watchman(Mutex<Integrity>);
+
+impl Watchman {
+    pub(crate) fn known(&self) -> Integrity {
+        self.0.lock().clone()
+    }
+
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.0.lock().is_trusted()
+    }
+
+    /// Updates the result. Each problem is logged once.
+    pub(crate) fn note(&self, change: impl FnOnce(&mut Integrity)) {
+        let mut known = self.0.lock();
+        let before = (known.problem().is_some(), known.differing.clone());
+        change(&mut known);
+        match known.problem() {
+            Some(problem) if !before.0 => tracing::error!(revision = known.revision, "{problem}"),
+            Some(_) => {}
+            None if before.0 => tracing::info!(revision = known.revision, "the state matches the others' again"),
+            None if known.differing != before.1 && !known.differing.is_empty() => tracing::error!(
+                revision = known.revision,
+                differing = known.differing.join(", "),
+                "other servers' states differ from the majority's"
+            ),
+            None => {}
+        }
+    }
+}
