@@ -17,6 +17,7 @@ use crate::definitions;
 use crate::drive::{Driven, Make, Until, drive};
 use crate::report::{self, Report};
 use crate::subject::Subject;
+use crate::tools;
 use crate::watches;
 
 const WATCHERS: usize = 200;
@@ -48,6 +49,8 @@ impl Size {
 pub enum Row {
     Creates,
     Gets,
+    /// Tables, metadata, applies and patches.
+    Tools,
     Custom,
     FanOut,
     Watches,
@@ -85,6 +88,9 @@ pub async fn all(subject: &Subject, size: Size, rows: &[Row], report: &mut Repor
     }
     if wanted(Row::Gets) {
         gets(subject, &namespace, report).await?;
+    }
+    if wanted(Row::Tools) {
+        tools::all(subject, &namespace, report).await?;
     }
     if wanted(Row::Custom) {
         definitions::creates(subject, size, &namespace, report).await?;

@@ -23,6 +23,7 @@ mod scale;
 mod scheduling;
 mod server;
 mod subject;
+mod tools;
 mod watches;
 
 use std::path::PathBuf;

@@ -136,12 +136,24 @@ pub struct Connection {
 impl Connection {
     pub async fn send(&mut self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Response<Incoming>> {
         let content = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        self.send_with(method, path, &[("accept", "application/json"), ("content-type", content)], body).await
+    }
+
+    /// Like [`send`](Self::send), with these headers instead of the usual media types.
+    pub async fn send_with(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> anyhow::Result<Response<Incoming>> {
         let authority = &self.target.authority;
         let request = match self.sender {
             Sender::Http1(_) => Request::builder().uri(path).header("host", authority),
             Sender::Http2(_) => Request::builder().uri(format!("https://{authority}{path}")),
         };
-        let mut request = request.method(&method).header("accept", "application/json").header("content-type", content);
+        let mut request =
+            headers.iter().fold(request.method(&method), |request, (name, value)| request.header(*name, *value));
         if let Some(token) = &self.target.token {
             request = request.header("authorization", token);
         }

@@ -6,7 +6,7 @@ use http::StatusCode;
 use registry::{Found, ListError, ListPage};
 use serde_json::{Map, Value, json};
 
-use super::render::{self, api_version, is_verbatim, partial, tree_of};
+use super::render::{self, api_version, needed_tree, partial};
 use super::{options, splice, table, untyped};
 use crate::http::negotiate::{Form, Media};
 use crate::http::respond::{self, Response};
@@ -39,16 +39,45 @@ pub fn answer(
         "kind": found.resource.list_kind, "apiVersion": api_version(found),
         "metadata": list_metadata(&page),
     });
-    if is_verbatim(found, media) {
-        let bodies = page.items.iter().map(|item| item.body().clone()).collect();
-        return Ok(splice::json(context.headers(), &head, bodies, is_built_in(found)));
+    if render::is_stored_json(found, media) && media.form != Form::Partial {
+        return spliced(context, found, &head, &page, media);
     }
     if render::is_message(media) {
         let messages: ApiResult<Vec<Bytes>> = page.items.iter().map(|item| render::message(found, item)).collect();
         return splice::protobuf(context.headers(), &head, messages?);
     }
-    let items: ApiResult<Vec<Value>> = page.items.iter().map(|stored| tree_of(found, stored.body())).collect();
+    let items: ApiResult<Vec<Value>> =
+        page.items.iter().map(|stored| needed_tree(found, stored.body(), media)).collect();
     shaped(context, found, head, items?, media)
+}
+
+/// A list, a table or a list of metadata that is made of pieces of the stored bytes.
+fn spliced(
+    context: &Context<'_>,
+    found: Found<'_>,
+    head: &Value,
+    page: &ListPage,
+    media: Media,
+) -> ApiResult<Response> {
+    let (headers, bodies) = (context.headers(), page.items.iter().map(|item| item.body()));
+    Ok(match media.form {
+        Form::Whole => splice::json(headers, head, "items", bodies.cloned().collect(), is_built_in(found)),
+        Form::Table => {
+            let options = table::Options::from_query(context, media.version)?;
+            let now = jiff::Timestamp::now().as_second();
+            let rows: ApiResult<_> =
+                bodies.map(|body| table::stored_row(found, options, body, now).map(Bytes::from)).collect();
+            splice::json(headers, &table::head(found, options, head), "rows", rows?, false)
+        }
+        Form::Partial | Form::PartialList => {
+            let items: ApiResult<_> = bodies.map(|body| render::cut(body, media.version).map(Bytes::from)).collect();
+            splice::json(headers, &partial_head(head, media), "items", items?, false)
+        }
+    })
+}
+
+fn partial_head(head: &Value, media: Media) -> Value {
+    json!({ "kind": "PartialObjectMetadataList", "apiVersion": media.version.api_version(), "metadata": head["metadata"] })
 }
 
 /// A list of trees in the requested form.
@@ -65,11 +94,7 @@ pub fn shaped(
         Form::Table => table::of(found, table::Options::from_query(context, media.version)?, &items, &head),
         Form::PartialList => {
             let items = items.iter().map(|item| partial(item, media.version)).collect();
-            let head = json!({
-                "kind": "PartialObjectMetadataList", "apiVersion": media.version.api_version(),
-                "metadata": head["metadata"],
-            });
-            with_items(head, items)
+            with_items(partial_head(&head, media), items)
         }
         Form::Partial => {
             let name = render::go_type(found, "List");

@@ -11,6 +11,7 @@ mod pace;
 mod patch;
 mod render;
 mod reviews;
+mod skim;
 mod splice;
 mod subresource;
 mod table;

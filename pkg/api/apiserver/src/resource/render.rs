@@ -33,7 +33,12 @@ pub fn type_of(found: Found<'_>) -> Option<Type> {
 
 /// Returns true if the client wants the stored bytes unchanged.
 pub fn is_verbatim(found: Found<'_>, media: Media) -> bool {
-    found.is_stored_form() && media.format == Format::Json && media.form == Form::Whole && !media.pretty
+    is_stored_json(found, media) && media.form == Form::Whole
+}
+
+/// Returns true if the response can be made of pieces of the stored bytes.
+pub fn is_stored_json(found: Found<'_>, media: Media) -> bool {
+    found.is_stored_form() && media.format == Format::Json && !media.pretty
 }
 
 /// Returns true if the client wants whole objects in protobuf.
@@ -127,11 +132,6 @@ pub fn go_type(found: Found<'_>, suffix: &str) -> String {
     format!("*{}.{}{suffix}", go_package(found.resource.group), found.resource.kind)
 }
 
-/// Returns true if the client only wants metadata, which is cut out of the stored bytes.
-pub fn is_cut(found: Found<'_>, media: Media) -> bool {
-    found.is_stored_form() && media.format == Format::Json && media.form == Form::Partial && !media.pretty
-}
-
 /// Like [`partial`] for a stored object, without parsing it.
 pub fn cut(body: &[u8], version: MetaVersion) -> ApiResult<Vec<u8>> {
     #[derive(Deserialize)]
@@ -140,9 +140,26 @@ pub fn cut(body: &[u8], version: MetaVersion) -> ApiResult<Vec<u8>> {
         metadata: Option<&'a RawValue>,
     }
     let stored: Stored<'_> = serde_json::from_slice(body).map_err(ApiError::internal)?;
-    let (metadata, version) = (stored.metadata.map_or("{}", RawValue::get), version.api_version());
-    let whole = format!(r#"{{"apiVersion":"{version}","kind":"PartialObjectMetadata","metadata":{metadata}}}"#);
-    Ok(whole.into_bytes())
+    let metadata = stored.metadata.map_or("{}", RawValue::get);
+    let mut whole = Vec::with_capacity(metadata.len() + 96);
+    put_partial(metadata, version, &mut whole);
+    Ok(whole)
+}
+
+/// Appends a PartialObjectMetadata with this JSON as its metadata.
+pub fn put_partial(metadata: &str, version: MetaVersion, out: &mut Vec<u8>) {
+    let version = version.api_version();
+    for piece in [r#"{"apiVersion":""#, version, r#"","kind":"PartialObjectMetadata","metadata":"#, metadata, "}"] {
+        out.extend_from_slice(piece.as_bytes());
+    }
+}
+
+/// A stored object as a tree in the requested version; only its metadata if the client wants no more.
+pub fn needed_tree(found: Found<'_>, body: &[u8], media: Media) -> ApiResult<Value> {
+    match media.form {
+        Form::Partial | Form::PartialList if found.is_stored_form() => tree_of(found, &cut(body, media.version)?),
+        _ => tree_of(found, body),
+    }
 }
 
 /// The object's metadata without its content.

@@ -21,13 +21,18 @@ use crate::http::respond::{self, Response};
 /// Smaller lists are sent as a whole, larger ones in chunks of about this size.
 const CHUNK: usize = 128 * 1024;
 
-/// `{head…,"items":[…]}`. With `untyped`, the items lose their `apiVersion` and `kind`.
-pub fn json(headers: &HeaderMap, head: &Value, items: Vec<Bytes>, untyped: bool) -> Response {
+/// `{head…,"field":[…]}`. With `untyped`, the items lose their `apiVersion` and `kind`.
+pub fn json(headers: &HeaderMap, head: &Value, field: &str, items: Vec<Bytes>, untyped: bool) -> Response {
+    send(headers, Format::Json, Splicer::new(opened(head, field), items, Between::Commas { untyped }))
+}
+
+/// `{head…,"field":[`
+pub fn opened(head: &Value, field: &str) -> Vec<u8> {
     let mut start = head.to_string().into_bytes();
     // The closing brace of the head follows the items.
     start.pop();
-    start.extend_from_slice(b",\"items\":[");
-    send(headers, Format::Json, Splicer::new(start, items, Between::Commas { untyped }))
+    start.extend_from_slice(format!(",\"{field}\":[").as_bytes());
+    start
 }
 
 /// A protobuf list from the encodings of its items. `head` has the kind of the list.

@@ -3,10 +3,12 @@
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, field};
 use model::Column;
-use registry::Found;
+use registry::{Found, StoredObject};
 use serde_json::{Map, Value, json};
 
-use super::render::partial;
+use super::render::{partial, put_partial, type_of};
+use super::skim::skim;
+use super::splice;
 use crate::http::negotiate::MetaVersion;
 use crate::state::Context;
 
@@ -47,7 +49,13 @@ impl Options {
 /// A table of `objects`. Its metadata is that of `list`, which is a list or the single object.
 pub fn of(found: Found<'_>, options: Options, objects: &[Value], list: &Value) -> Value {
     let now = jiff::Timestamp::now().as_second();
-    let lines: Vec<Value> = objects.iter().map(|object| row(found, options, object, now)).collect();
+    let mut table = head(found, options, list);
+    table["rows"] = objects.iter().map(|object| row(found, options, object, now)).collect();
+    table
+}
+
+/// A table without its rows.
+pub fn head(found: Found<'_>, options: Options, list: &Value) -> Value {
     let mut metadata = Map::new();
     for field in ["resourceVersion", "continue", "remainingItemCount"] {
         if let Some(value) = list.at("metadata").and_then(|m| m.get(field)) {
@@ -58,8 +66,37 @@ pub fn of(found: Found<'_>, options: Options, objects: &[Value], list: &Value) -
         (!options.no_headers).then(|| found.version.columns.iter().map(definition).collect());
     json!({
         "kind": "Table", "apiVersion": options.version.api_version(), "metadata": metadata,
-        "columnDefinitions": definitions, "rows": lines,
+        "columnDefinitions": definitions,
     })
+}
+
+/// The row of an object in its stored version, as JSON. The object's part is copied from the stored bytes.
+pub fn stored_row(found: Found<'_>, options: Options, body: &[u8], now: i64) -> ApiResult<Vec<u8>> {
+    // The columns of a custom resource may name any field.
+    let skimmed = skim(body, type_of(found).is_none()).map_err(ApiError::internal)?;
+    let mut row = Vec::with_capacity(skimmed.metadata.len() + 512);
+    row.extend_from_slice(br#"{"cells":"#);
+    let cells = found.resource.strategy.cells(found.version, &skimmed.tree, now);
+    serde_json::to_writer(&mut row, &cells).map_err(ApiError::internal)?;
+    if options.rows != Rows::None {
+        row.extend_from_slice(br#","object":"#);
+    }
+    match options.rows {
+        Rows::None => {}
+        Rows::Metadata => put_partial(skimmed.metadata, options.version, &mut row),
+        Rows::Object => row.extend_from_slice(body),
+    }
+    row.push(b'}');
+    Ok(row)
+}
+
+/// The table of one object in its stored version, as JSON.
+pub fn of_stored(found: Found<'_>, options: Options, stored: &StoredObject) -> ApiResult<Vec<u8>> {
+    let list = json!({ "metadata": { "resourceVersion": stored.revision().to_string() } });
+    let mut table = splice::opened(&head(found, options, &list), "rows");
+    table.extend(stored_row(found, options, stored.body(), jiff::Timestamp::now().as_second())?);
+    table.extend_from_slice(b"]}");
+    Ok(table)
 }
 
 fn row(found: Found<'_>, options: Options, object: &Value, now: i64) -> Value {

@@ -20,7 +20,7 @@ use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::pace::Pace;
-use super::render::{self, api_version, is_verbatim, partial, tree_of};
+use super::render::{self, api_version, needed_tree, partial};
 use super::{options, table};
 use crate::http::body::{BoxError, ResponseBody};
 use crate::http::negotiate::{Form, Format, Media};
@@ -180,15 +180,22 @@ impl Encoder {
         object: &StoredObject,
         out: &mut Vec<u8>,
     ) -> ApiResult<()> {
-        if is_verbatim(found, self.media) {
-            put_line(out, kind, object.body());
-        } else if render::is_cut(found, self.media) {
-            put_line(out, kind, &render::cut(object.body(), self.media.version)?);
+        if render::is_stored_json(found, self.media) {
+            match self.media.form {
+                Form::Whole => put_line(out, kind, object.body()),
+                Form::Partial | Form::PartialList => {
+                    put_line(out, kind, &render::cut(object.body(), self.media.version)?)
+                }
+                Form::Table => {
+                    put_line(out, kind, &table::of_stored(found, self.tables, object)?);
+                    self.tables.no_headers = true;
+                }
+            }
         } else if render::is_message(self.media) {
             let envelope = Envelope { api_version: &self.api_version, kind: found.resource.kind };
             WatchFrame { event: kind.as_str(), envelope }.put(&render::message(found, object)?, out);
         } else {
-            let tree = self.shaped(found, tree_of(found, object.body())?);
+            let tree = self.shaped(found, needed_tree(found, object.body(), self.media)?);
             self.put_tree(kind, &tree, out);
         }
         Ok(())
