@@ -5,9 +5,6 @@ export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 # With huge pages for its memory, the compiler saves a twentieth of its time.
 export MALLOC_CONF=thp:always
 
-# Lints for rustdoc.
-doc_flags="-D warnings -A rustdoc::private_intra_doc_links"
-
 say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
@@ -84,4 +81,23 @@ need_nextest() {
     command -v cargo-nextest >/dev/null 2>&1 && return 0
     say "installing cargo-nextest (takes a few minutes, once)"
     cargo install --locked --quiet cargo-nextest
+}
+
+# cargo-deny from the PATH, from conda-forge, or built from the crate registry.
+need_deny() {
+    export PATH=$PATH:$PWD/build/deny/bin
+    command -v cargo-deny >/dev/null 2>&1 && return 0
+    say "installing cargo-deny (once)"
+    if command -v micromamba >/dev/null 2>&1; then
+        micromamba create --quiet --yes --prefix "$PWD/build/deny" --override-channels --channel conda-forge cargo-deny >/dev/null
+    else
+        cargo install --locked --quiet --root build/deny cargo-deny
+    fi
+}
+
+# Prints the Debian mirror that this machine uses.
+debian_mirror() {
+    { cat /etc/apt/sources.list /etc/apt/sources.list.d/*.sources 2>/dev/null || true; } |
+        sed -n 's/^URIs: *//p; s/^deb \(\[[^]]*\] \)\?\([^ ]*\) .*/\2/p' | grep -m 1 'debian/*$' ||
+        die "/etc/apt names no Debian mirror"
 }

@@ -17,7 +17,8 @@ pub fn first(report: &mut Report) -> anyhow::Result<()> {
     }
     ensure!(Command::new("cargo").arg("fetch").current_dir(&repository).status()?.success(), "crates are missing");
     let (begun, before) = (Instant::now(), children_cpu_ticks(std::process::id())?);
-    let built = Command::new(repository.join("hack/lib/build"))
+    let built = Command::new("cargo")
+        .args(["build", "--profile", "fast", "-p", "coracle"])
         .current_dir(&repository)
         .env("CARGO_TARGET_DIR", &target)
         .status()?

@@ -139,10 +139,24 @@ fn idle(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
     let cpu = (cpu_ticks(pid)? - cpu) / 100.0 / seconds * 100.0;
     let written = (written_bytes(pid)? - written) / 1024.0 / seconds;
     report.add("idle memory (RSS), everything in one process", SERVER, rss_mb(pid)?, "MB", "");
+    report.add("idle memory, its anonymous part", SERVER, proc_field(pid, "status", "RssAnon:")? / 1000.0, "MB", "");
+    for (what, program) in [("containerd (RSS)", "containerd"), ("containerd's shims (RSS)", "containerd-shim")] {
+        let found = beside(pid, program)?;
+        let memory = found.iter().map(|pid| rss_mb(*pid)).sum::<anyhow::Result<f64>>()?;
+        report.add(what, SERVER, memory, "MB", format!("({} processes)", found.len()));
+    }
     report.add("idle CPU", SERVER, cpu, "% of a core", "");
     report.add("idle disk writes", SERVER, written, "KiB/s", "");
     report.add("idle: wake-ups", SERVER, woken as f64 / seconds, "/s", "");
     Ok(())
+}
+
+/// The processes of a program in the same network namespace as `pid`.
+fn beside(pid: u32, program: &str) -> anyhow::Result<Vec<u32>> {
+    let network = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
+    let runs = |pid: u32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == program);
+    let all = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    Ok(all.filter(|other| runs(*other) && network(*other) == network(pid)).collect())
 }
 
 pub fn proc_field(pid: u32, file: &str, key: &str) -> anyhow::Result<f64> {

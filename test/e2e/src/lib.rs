@@ -17,6 +17,7 @@ pub mod wire;
 pub use conformance::kubectl;
 pub use scenarios::{conformance_client, kube_client};
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
@@ -82,10 +83,20 @@ fn run_one((name, scenario): (&str, hosts::Scenario)) -> anyhow::Result<usize> {
     Ok(0)
 }
 
+/// Set if the running scenario left out a part.
+static HAS_SKIPPED: AtomicBool = AtomicBool::new(false);
+
+/// Reports a part that this machine cannot run. The scenario then counts as skipped, unless it fails.
+fn skip(part: &str) {
+    println!("     SKIPPED: {part}");
+    HAS_SKIPPED.store(true, Ordering::Relaxed);
+}
+
 /// Results of scenarios.
 #[derive(Default)]
 struct Report {
     passed: usize,
+    skipped: usize,
     failed: Vec<&'static str>,
 }
 
@@ -100,7 +111,12 @@ impl Report {
     /// Prints the result of a scenario and returns whether it passed.
     fn add(&mut self, name: &'static str, took: Duration, outcome: anyhow::Result<()>) -> bool {
         let seconds = took.as_secs_f64();
+        let has_skipped = HAS_SKIPPED.swap(false, Ordering::Relaxed);
         match &outcome {
+            Ok(()) if has_skipped => {
+                println!("SKIP {name} ({seconds:.1} s): the other parts passed");
+                self.skipped += 1;
+            }
             Ok(()) => {
                 println!("PASS {name} ({seconds:.1} s)");
                 self.passed += 1;
@@ -118,7 +134,7 @@ impl Report {
         for name in &self.failed {
             println!("failed: {name}");
         }
-        println!("{} passed, {} failed", self.passed, self.failed.len());
+        println!("{} passed, {} failed, {} skipped", self.passed, self.failed.len(), self.skipped);
         self.failed.len()
     }
 }
