@@ -1,6 +1,7 @@
 """Runs the same pods on Coracle's agent and on upstream's kubelet, and compares what they see and their statuses."""
 
 import argparse
+import base64
 import collections
 import concurrent.futures
 import copy
@@ -102,7 +103,22 @@ def without_later_mount_points(text: str, spec: Json, container: Json) -> str:
     return text
 
 
-def observations(pod: Json, node: str) -> list[str]:
+def claims_of(token: re.Match[str]) -> str:
+    """The claims of a ServiceAccount token that are the same for two pods."""
+    claims = json.loads(base64.urlsafe_b64decode(token[1] + "=="))
+    return f"token of {claims['sub']} for {claims['aud']}, {claims['exp'] - claims['iat']} s, with {sorted(claims['kubernetes.io'])}"
+
+
+def without_own_annotations(text: str) -> str:
+    """Hides two annotations that upstream's kubelet adds to its own copy of a pod. They reach containers by the downward API."""
+    for file in re.findall(r"(?m)^(.*):kubernetes\.io/config\.source=.*$", text):
+        text = re.sub(rf"(?m)^{re.escape(file)}:kubernetes\.io/config\.(seen|source)=.*\n", "", text)
+        if f"{file}:" not in text:
+            text = text.replace(f"{file} regular file", f"{file} regular empty file")
+    return text
+
+
+def observations(pod: Json, node: str, allocatable: str) -> list[str]:
     """The pod's status and the output of its containers, without what differs from node to node."""
     status, metadata = pod["status"], pod["metadata"]
     lines = [f"status {key}: {status.get(key)}" for key in ("phase", "reason", "qosClass")]
@@ -120,6 +136,9 @@ def observations(pod: Json, node: str) -> list[str]:
         seen = without_later_mount_points(without_medium(seen, pod["spec"], wanted), pod["spec"], wanted)
         lines += [f"{name} sees: {line}" for line in seen.splitlines()]
     text = "\n".join(lines).replace(metadata["uid"], "UID")
+    text = re.sub(r"eyJ[\w-]+\.([\w-]+)\.[\w-]+", claims_of, without_own_annotations(text))
+    # A container without a memory limit is told the node's allocatable memory, from which only upstream subtracts its eviction threshold.
+    text = text.replace(allocatable, "ALLOCATABLE")
     # Upstream writes the options of resolv.conf in a random order.
     text = re.sub(r"(?<= sees: options ).*", lambda found: " ".join(sorted(found[0].split())), text)
     for pattern, stand_in in [
@@ -130,6 +149,13 @@ def observations(pod: Json, node: str) -> list[str]:
     ]:
         text = re.sub(pattern, stand_in, text)
     return text.splitlines()
+
+
+def allocatable_memory(server: Server, node: str) -> str:
+    """In bytes."""
+    memory = server.send("GET", f"/api/v1/nodes/{node}").body["status"]["allocatable"]["memory"]
+    number, unit = re.fullmatch(r"(\d+)(|Ki|Mi|Gi)", memory).groups()
+    return str(int(number) * 1024 ** ["", "Ki", "Mi", "Gi"].index(unit))
 
 
 def compare(number: int, spec: Json) -> list[str] | None:
@@ -144,7 +170,7 @@ def compare(number: int, spec: Json) -> list[str] | None:
         path = f"/api/v1/namespaces/{node}/pods/{name}"
         while not is_settled(pod := server.send("GET", path).body) and time.monotonic() < deadline:
             time.sleep(0.5)
-        sides.append(observations(pod, node))
+        sides.append(observations(pod, node, allocatable_memory(server, node)))
         server.send("DELETE", path)
     lines = list(difflib.unified_diff(*sides, n=0))[2:]
     return [("here: " if line[0] == "-" else "upstream: ") + line[1:] for line in lines if line[0] in "+-"]
@@ -168,10 +194,12 @@ def main() -> int:
     parser.add_argument("--corpus")
     parser.add_argument("--count", type=int, default=500)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--only", default="")
     options = parser.parse_args()
     prepare(Server(os.environ["KUBECONFIG"]))
     pods = [(f"seed {seed}", Generator(seed).spec()) for seed in range(options.seed, options.seed + options.count)]
     pods += from_corpus(options.corpus) if options.corpus else []
+    pods = [(origin, spec) for origin, spec in pods if re.search(options.only, origin)]
     tally: collections.Counter[str] = collections.Counter()
     with concurrent.futures.ThreadPoolExecutor(LANES) as lanes, (LAB / "differences.jsonl").open("w") as details:
         for (origin, spec), found in zip(pods, lanes.map(compare, range(len(pods)), [spec for _, spec in pods])):
