@@ -72,6 +72,8 @@ check_machine() {
     [ "$(id -u)" = 0 ] || die "run as root: sudo $0"
     command -v systemctl >/dev/null 2>&1 && [ -d /run/systemd/system ] ||
         die "systemd does not run here: start \`coracle $role\` with your own service manager, or give DESTDIR to unpack only"
+    ! dpkg-query --search /usr/bin/coracle >/dev/null 2>&1 ||
+        die "Coracle is installed as a Debian package: upgrade it with apt-get install ./coracle_*.deb"
     [ ! -e "$unit_dir/$(name_of "$other").service" ] ||
         die "this machine is installed as $other ($(name_of "$other").service): run coracle-uninstall first"
     main=$(systemctl show --property=MainPID --value "$name.service" 2>/dev/null || echo 0)

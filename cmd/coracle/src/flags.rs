@@ -28,7 +28,7 @@ pub use scheduler::SchedulerOptions;
 use snapshots::{ResetOptions, SnapshotArguments, SnapshotOptions};
 
 #[derive(Debug, Parser)]
-#[command(name = "coracle", version, about = "Lightweight Kubernetes in one binary", max_term_width = 100)]
+#[command(name = "coracle", version = env!("CORACLE_VERSION"), about = "Lightweight Kubernetes in one binary", max_term_width = 100)]
 #[command(after_help = "To start a cluster with one node, run `coracle server`, then `coracle kubectl get nodes`.")]
 pub struct Cli {
     #[command(subcommand)]

@@ -95,6 +95,7 @@ spec: {type: NodePort, selector: {app: everything}, ports: [{port: 80, targetPor
 /// Packs a release archive in the folder `dist`. Returns its checksum and name.
 pub(super) fn pack(dist: &Path) -> anyhow::Result<String> {
     let mut pack = Command::new(repository().join("hack/dist"));
+    pack.args(["--only", "archive"]);
     pack.args(["--output".as_ref(), dist.as_os_str(), "--binary".as_ref(), binary().as_os_str()]);
     let output = pack.output().context("hack/dist")?;
     ensure!(output.status.success(), "hack/dist: {}", String::from_utf8_lossy(&output.stderr));
