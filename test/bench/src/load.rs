@@ -90,7 +90,9 @@ pub async fn all(subject: &Subject, size: Size, rows: &[Row], report: &mut Repor
         gets(subject, &namespace, report).await?;
     }
     if wanted(Row::Tools) {
-        tools::all(subject, &namespace, report).await?;
+        let deployments = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
+        tools::all(subject, &deployments, report).await?;
+        discard(target, &deployments).await?;
     }
     if wanted(Row::Custom) {
         definitions::creates(subject, size, &namespace, report).await?;

@@ -8,7 +8,6 @@ use http_body_util::BodyExt as _;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::load::discard;
 use crate::report::{Report, Row};
 use crate::subject::Subject;
 
@@ -41,8 +40,8 @@ struct Call {
     body: String,
 }
 
-pub async fn all(subject: &Subject, namespace: &str, report: &mut Report) -> anyhow::Result<()> {
-    let collection = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
+/// Measures all rows in a collection of Deployments, and leaves them there.
+pub async fn all(subject: &Subject, collection: &str, report: &mut Report) -> anyhow::Result<()> {
     let write = |number: usize, manager: &str, content: &'static str, body: Value| Call {
         method: Method::PATCH,
         path: format!("{collection}/d{}?fieldManager={manager}", number % DEPLOYMENTS),
@@ -70,7 +69,7 @@ pub async fn all(subject: &Subject, namespace: &str, report: &mut Report) -> any
         };
         report.push(measure(subject, what, (0..READS).map(read)).await?);
     }
-    discard(&subject.target, &collection).await
+    Ok(())
 }
 
 /// Sends the requests in turn. The row has the median latency.

@@ -163,7 +163,8 @@ def compare(number: int, spec: Json) -> list[str] | None:
     server, name = Server(os.environ["KUBECONFIG"]), f"pod-{number}"
     for node in NODES:
         pod = {"metadata": {"name": name}, "spec": with_own_host_folder(looking(spec, node), f"{node}-{name}")}
-        if server.send("POST", f"/api/v1/namespaces/{node}/pods", pod).code >= 300:
+        if (answer := server.send("POST", f"/api/v1/namespaces/{node}/pods", pod)).code >= 300:
+            print(f"refused: {answer.body.get('message')}", flush=True)
             return None
     sides, deadline = [], time.monotonic() + PATIENCE
     for node in NODES:

@@ -166,7 +166,7 @@ async fn upgraded_connections_support_half_close() {
         all
     };
     let all = tokio::time::timeout(PATIENCE, talk).await.expect("both halves end before the timeout");
-    assert_eq!(all, "/exec/default/p/d?input=1&command=echo&command=a%20bping");
+    assert_eq!(all, "/exec/default/p/d?input=1&command=echo&command=a+bping");
 }
 
 #[tokio::test]
