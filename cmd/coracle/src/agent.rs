@@ -22,7 +22,7 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     let mut node = local_node(&options)?;
     let (token, data_dir) = (options.token.read()?, &options.common.data_dir);
     let has_joined = join::node::has_joined(data_dir);
-    ensure!(has_joined || token.is_some(), join::TOKEN_NEEDED);
+    ensure!(has_joined || token.is_some(), join::Error::TokenNeeded);
     // The flags and the machine are checked before anything is written.
     let checked = CheckedNode::check(&node).await?;
     if !has_joined {

@@ -66,7 +66,7 @@ fn run() -> anyhow::Result<()> {
 
 /// Starts logging and the async runtime, and runs `main` on it.
 fn on_runtime(log_level: &str, main: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    component_base::logging::init(log_level).map_err(anyhow::Error::msg)?;
+    component_base::logging::init(log_level)?;
     system::open_files::raise_limit();
     system::host_names::use_no_modules();
     // All TLS libraries in the process use one provider. This is the first call, so it succeeds.

@@ -73,7 +73,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let outcome = tokio::select! {
         biased;
         signal = service::wait_for_signal() => signal,
-        removed = wait_until_removed(&storage) => Err(removed),
+        removed = wait_until_removed(&storage) => Err(removed.into()),
         Err(error) = running.start(runnable_node, snapshots, started) => Err(error),
     };
     running.stop(machine_shutdown).await;

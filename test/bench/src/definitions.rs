@@ -105,6 +105,21 @@ pub async fn creates(subject: &Subject, size: Size, namespace: &str, report: &mu
     discard(target).await
 }
 
+/// Defines a kind with two versions and creates `count` objects. Returns their path in the version that is not stored.
+pub async fn in_two_versions(target: &Target, namespace: &str, count: usize) -> anyhow::Result<String> {
+    let mut definition: Value = serde_json::from_str(&Definitions::new()?.text(0))?;
+    let stored = definition["spec"]["versions"][0].take();
+    let mut other = stored.clone();
+    (other["name"], other["storage"]) = ("v2".into(), false.into());
+    definition["spec"]["versions"] = json!([stored, other]);
+    posts(target, 1, move |_| (DEFINITIONS.to_owned(), definition.to_string())).await?;
+    served(target, 0).await?;
+    let path = |version: &str| format!("/apis/{GROUP}/{version}/namespaces/{namespace}/{}", plural(0));
+    let collection = path("v1");
+    posts(target, count, move |i| (collection.clone(), thing(&format!("v{i:06}")))).await?;
+    Ok(path("v2"))
+}
+
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
 /// 300 bytes, like the ConfigMap it is compared with.

@@ -93,6 +93,7 @@ pub async fn all(subject: &Subject, size: Size, rows: &[Row], report: &mut Repor
         let deployments = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
         tools::all(subject, &deployments, report).await?;
         discard(target, &deployments).await?;
+        tools::other_version(subject, &namespace, report).await?;
     }
     if wanted(Row::Custom) {
         definitions::creates(subject, size, &namespace, report).await?;

@@ -106,43 +106,51 @@ fn workloads() -> Vec<Workload> {
     let named = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["node-7"]}]});
     let apart = affinity("podAntiAffinity", HOST, true);
     vec![
-        plain(names!("plain"), Some(810.0)),
-        Workload { count: 2.0, ..alike(names!("node affinity"), 220.0, on_nodes(in_zone)) },
-        alike(names!("pod affinity"), 35.0, affinity("podAffinity", ZONE, true)),
-        alike(names!("pod affinity, preferred"), 90.0, affinity("podAffinity", HOST, false)),
-        Workload { before: (0.2, apart.clone()), count: 0.4, ..alike(names!("pod anti-affinity"), 60.0, apart) },
-        alike(names!("pod anti-affinity, preferred"), 90.0, affinity("podAntiAffinity", HOST, false)),
+        plain(names!("SchedulingBasic"), Some(810.0)),
+        Workload { count: 2.0, ..alike(names!("SchedulingNodeAffinity"), 220.0, on_nodes(in_zone)) },
+        alike(names!("SchedulingPodAffinity"), 35.0, affinity("podAffinity", ZONE, true)),
+        alike(names!("SchedulingPreferredPodAffinity"), 90.0, affinity("podAffinity", HOST, false)),
+        Workload {
+            before: (0.2, apart.clone()),
+            count: 0.4,
+            ..alike(names!("SchedulingPodAntiAffinity"), 60.0, apart)
+        },
+        alike(names!("SchedulingPreferredPodAntiAffinity"), 90.0, affinity("podAntiAffinity", HOST, false)),
         Workload {
             zones: 3,
             count: 1.0,
             pod: spread(ZONE, "DoNotSchedule"),
-            ..plain(names!("topology spread"), Some(460.0))
+            ..plain(names!("TopologySpreading"), Some(460.0))
         },
         Workload {
             zones: 3,
             count: 1.0,
             pod: spread(HOST, "ScheduleAnyway"),
-            ..plain(names!("topology spread, preferred"), Some(340.0))
+            ..plain(names!("PreferredTopologySpreading"), Some(340.0))
         },
         Workload {
             before: (4.0, requests("900m", 0)),
             count: 1.0,
             pod: requests("3", 10),
-            ..plain(names!("preemption"), None)
+            ..plain(names!("PreemptionBasic"), None)
         },
         Workload {
             before: (4.0, requests("900m", 0)),
             count: 1.0,
             meanwhile: Meanwhile::Preemption,
-            ..plain(names!("beside preemption"), Some(570.0))
+            ..plain(names!("PreemptionAsync"), Some(570.0))
         },
-        Workload { before: (0.0, json!({})), meanwhile: Meanwhile::Churn, ..plain(names!("churn"), Some(265.0)) },
-        Workload { meanwhile: Meanwhile::Gated, ..plain(names!("beside 10,000 gated pods"), Some(130.0)) },
+        Workload {
+            before: (0.0, json!({})),
+            meanwhile: Meanwhile::Churn,
+            ..plain(names!("SchedulingWithMixedChurn"), Some(265.0))
+        },
+        Workload { meanwhile: Meanwhile::Gated, ..plain(names!("SchedulingWhileGated"), Some(130.0)) },
         Workload {
             before: (0.0, json!({})),
             pod: on_nodes(named),
             meanwhile: Meanwhile::OneNode,
-            ..plain(names!("DaemonSet"), Some(390.0))
+            ..plain(names!("SchedulingDaemonset"), Some(390.0))
         },
     ]
 }

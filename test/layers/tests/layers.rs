@@ -14,7 +14,6 @@ const LAYERS: &[(u8, &[&str])] = &[
             "apimachinery",
             "component-base",
             "families",
-            "join-protocol",
             "mvcc",
             "cri",
             "csi",
@@ -67,7 +66,6 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("cri", "component-base"),
     ("pki", "component-base"),
     ("cel", "apimachinery"),
-    ("join-protocol", "families"),
     ("netlink", "families"),
     ("nft", "families"),
 ];

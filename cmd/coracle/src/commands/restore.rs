@@ -7,7 +7,7 @@ use backup::restore;
 use clap::Parser as _;
 use component_base::clock::{Clock as _, SystemClock};
 use jiff::Timestamp;
-use join_protocol::SharedSettings;
+use join::protocol::SharedSettings;
 use membership::reset::describe_aside;
 
 use crate::flags::{Cli, Command};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use clap::Args;
 use families::{Family, HasFamily as _, PerFamily, address_at};
 use ipnet::IpNet;
-use join_protocol::{ClusterInfo, ClusterRanges};
+use join::protocol::{ClusterInfo, ClusterRanges};
 
 pub const CLUSTER_CIDR: &str = "10.42.0.0/16";
 const SERVICE_CIDR: &str = "10.43.0.0/16";

@@ -1,6 +1,6 @@
 //! The settings that all servers of a cluster must share.
 
-use join_protocol::SharedSettings;
+use join::protocol::SharedSettings;
 
 use super::ServerOptions;
 
@@ -24,7 +24,7 @@ impl ServerOptions {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
-    use join_protocol::settings::differences;
+    use join::protocol::settings::differences;
 
     use crate::flags::{Cli, Command};
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use clap::Args;
 use families::{HasFamily as _, PerFamily};
 use ipnet::IpNet;
-use join_protocol::SharedSettings;
+use join::protocol::SharedSettings;
 use virtual_ip::AddressRange;
 
 use super::ServerOptions;

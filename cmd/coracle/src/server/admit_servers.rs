@@ -9,7 +9,7 @@ use auth::authn::join_token;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::clock::{Clock as _, SystemClock};
-use join_protocol::{ClusterInfo, ClusterInfoResponse, SharedSettings};
+use join::protocol::{ClusterInfo, ClusterInfoResponse, SharedSettings};
 use membership::members::Known;
 use membership::{Error, Members};
 use registry::Registry;
@@ -112,7 +112,7 @@ impl Joining for JoinApi {
     }
 
     fn admit(&self, request: &Value) -> ApiResult<Value> {
-        let request: join_protocol::KeysRequest = parse(request)?;
+        let request: join::protocol::KeysRequest = parse(request)?;
         let known = Known {
             agent_token: self.agent_token(),
             is_agent: self.secret(&controller::node_identity_secret(&request.name)).is_some(),

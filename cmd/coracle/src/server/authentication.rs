@@ -44,7 +44,7 @@ impl Authentication {
     /// Reads and checks the configuration. `own` is the issuer of this cluster's tokens.
     pub fn read(options: &AuthenticationOptions, own: &str) -> anyhow::Result<Self> {
         let own = vec![own.to_owned()];
-        let invalid = |why: String| anyhow!("invalid authentication configuration: {why}");
+        let invalid = |why: auth::oidc::ConfigurationError| anyhow!("invalid authentication configuration: {why}");
         let Some(path) = &options.authentication_config else {
             let (configuration, algorithms) = of_flags(&options.oidc)?;
             let configuration = Checked::new(configuration, &own).map_err(invalid)?;
@@ -55,7 +55,7 @@ impl Authentication {
         }
         let named = || format!("--authentication-config {}", path.display());
         let bytes = read(path).with_context(named)?;
-        let configuration = Configuration::read(&bytes).map_err(anyhow::Error::msg).with_context(named)?;
+        let configuration = Configuration::read(&bytes).with_context(named)?;
         let configuration = Checked::new(configuration, &own).map_err(invalid).with_context(named)?;
         Ok(Self { configuration, algorithms: Algorithm::ALL.to_vec(), file: Some((path.clone(), bytes)), own })
     }
@@ -118,7 +118,7 @@ impl Authentication {
 
     async fn follow(&self, issuers: &Issuers) -> std::io::Result<()> {
         if let Err(why) = issuers.reach().await {
-            tracing::warn!(why, "cannot reach every token issuer; retrying when one of its tokens is used");
+            tracing::warn!(%why, "cannot reach every token issuer; retrying when one of its tokens is used");
         }
         let Some((path, first)) = &self.file else { return std::future::pending().await };
         let mut seen = first.clone();
@@ -147,11 +147,11 @@ impl Authentication {
         let next = Configuration::read(&bytes).and_then(|next| self.configuration.successor(next, &self.own));
         match next {
             Err(error) => {
-                tracing::error!(%file, error, "invalid authentication config; keeping the previous one");
+                tracing::error!(%file, %error, "invalid authentication config; keeping the previous one");
             }
             Ok(next) => {
                 if let Err(error) = issuers.replace(&next, REPLACE_LIMIT).await {
-                    tracing::error!(%file, error, "failed to update authentication config; keeping the previous one");
+                    tracing::error!(%file, %error, "failed to update authentication config; keeping the previous one");
                     return false;
                 }
                 tracing::info!(%file, "reloaded authentication config");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{anyhow, bail};
 use component_base::clock::{Clock as _, SystemClock};
 use join::ClusterClient;
-use join_protocol::{ClusterInfoResponse, KeysRequest};
+use join::protocol::{ClusterInfoResponse, KeysRequest};
 use membership::{Admitted, JoiningServer, ServerFolder, reset};
 
 use crate::flags::ServerOptions;
@@ -49,10 +49,10 @@ pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option
         folder.discard_interrupted_join()?;
     }
     requirements::check_space_to_join(data_dir)?;
-    JoiningServer::begin(folder, &token, request_keys(options, url, &token, name)).await.map(Some)
+    Ok(Some(JoiningServer::begin(folder, &token, request_keys(options, url, &token, name)).await?))
 }
 
-async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &str) -> anyhow::Result<Admitted> {
+async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &str) -> Result<Admitted, join::Error> {
     let cluster = Arc::new(ClusterClient::find(url, token, None).await?);
     // If this fails, the next request says why.
     if let Ok(info) = cluster.cluster_info::<ClusterInfoResponse>().await {

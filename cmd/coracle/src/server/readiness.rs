@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use membership::{explain_removal, reset, wait_for_others};
+use membership::{removal, reset, wait_for_others};
 use storage::Storage;
 
 use crate::server::context::ServerContext;
@@ -45,11 +45,11 @@ pub async fn reach(
 /// Returns `error` unless other servers may be its cause.
 async fn wait_to_retry(storage: &Storage, code: Option<u16>, error: anyhow::Error) -> anyhow::Result<()> {
     if storage.is_alone() || !matches!(code, Some(409 | 503 | 504)) {
-        return Err(explain_removal(storage, error));
+        return Err(removal(storage).map_or(error, Into::into));
     }
     if client::should_log("start of the server") {
         tracing::warn!(%error, "the server cannot finish its start yet");
     }
     tokio::time::sleep(RETRY).await;
-    wait_for_others(storage).await
+    Ok(wait_for_others(storage).await?)
 }

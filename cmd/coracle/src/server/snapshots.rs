@@ -96,7 +96,7 @@ impl Snapshots for SnapshotApi {
 
     async fn save(&self, request: &Value) -> ApiResult<Progress> {
         let request = parse(request)?;
-        let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why))?;
+        let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
         let (keeper, saving) = (self.0.clone(), Arc::<Saving>::default());
         let watched = saving.clone();
         let task = tokio::spawn(async move { keeper.save(&request.name, watched).await });

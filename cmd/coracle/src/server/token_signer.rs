@@ -8,6 +8,6 @@ use auth::token::{Issuer, ObjectRef};
 pub fn token_signer(issuer: Issuer) -> controller::TokenSigner {
     Arc::new(move |token| {
         let account = ObjectRef::new(token.account, token.account_uid);
-        issuer.sign_legacy(token.namespace, &account, token.secret).map_err(|error| error.to_string())
+        issuer.sign_legacy(token.namespace, &account, token.secret)
     })
 }

@@ -1,12 +1,22 @@
 //! Match conditions: expressions of a webhook or policy that must all be true for a request.
 
+use apimachinery::field::aggregate;
 use apimachinery::meta::ObjectExt as _;
 use cel::kubernetes::Admission;
-use cel::{Access, Budget, Failure, Program, Type, Variables, Verdict};
+use cel::{Access, Budget, CompileError, Failure, Program, Type, Variables, Verdict};
 use serde_json::Value;
 
 use crate::versions::Objects;
 use crate::{Attributes, Authorizer};
+
+/// Why conditions have no result, in upstream's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConditionError {
+    #[error("validation failed due to running out of cost budget, no further validation rules will be run")]
+    OutOfBudget,
+    #[error("{}", aggregate(.0))]
+    Failed(Vec<String>),
+}
 
 /// The compiled conditions of one webhook or policy.
 #[derive(Debug, Default)]
@@ -16,7 +26,7 @@ pub struct Conditions(Vec<Condition>);
 struct Condition {
     expression: String,
     /// Or the compile error, if another version of the server stored the expression.
-    program: Result<Program, String>,
+    program: Result<Program, CompileError>,
 }
 
 /// The request that conditions are evaluated on.
@@ -56,7 +66,7 @@ impl Conditions {
     /// # Errors
     ///
     /// Lists the failed conditions in upstream's words.
-    pub fn hold(&self, subject: Subject<'_>) -> Result<bool, String> {
+    pub fn hold(&self, subject: Subject<'_>) -> Result<bool, ConditionError> {
         let asking = Asking { subject };
         let request = access(subject.a);
         let mut variables = Variables::new()
@@ -71,24 +81,17 @@ impl Conditions {
         let mut faults = Vec::new();
         for Condition { expression, program } in &self.0 {
             let fault = match program {
-                Err(why) => why.clone(),
+                Err(why) => why.to_string(),
                 Ok(program) => match program.run(&variables, &mut budget) {
                     Ok(value) if value.as_bool() == Some(false) => return Ok(false),
                     Ok(_) => continue,
-                    Err(Failure::OutOfBudget) => {
-                        let why = "validation failed due to running out of cost budget, no further validation rules will be run";
-                        return Err(why.to_owned());
-                    }
+                    Err(Failure::OutOfBudget) => return Err(ConditionError::OutOfBudget),
                     Err(failure) => failure.to_string(),
                 },
             };
             faults.push(format!("expression '{expression}' resulted in error: {fault}"));
         }
-        match faults.as_slice() {
-            [] => Ok(true),
-            [one] => Err(one.clone()),
-            many => Err(format!("[{}]", many.join(", "))),
-        }
+        if faults.is_empty() { Ok(true) } else { Err(ConditionError::Failed(faults)) }
     }
 }
 
@@ -156,7 +159,11 @@ mod tests {
             let list: Vec<Value> = expressions.iter().map(|text| json!({"name": "c", "expression": text})).collect();
             let objects = Objects { new: Some(&object), old: None };
             let subject = Subject { a: &a, objects, request: &request, params: None, authorizer: &*authorizer };
-            assert_eq!(Conditions::new(&list, false).hold(subject), want, "{expressions:?}");
+            assert_eq!(
+                Conditions::new(&list, false).hold(subject).map_err(|error| error.to_string()),
+                want,
+                "{expressions:?}"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The rules for CustomResourceDefinitions: accepted names, conditions, and deletion. All functions are pure; a
-//! controller watches the definitions and writes the results.
+//! controller watches the definitions and writes the results. Follows `k8s.io/apiextensions-apiserver/pkg/controller`.
 //!
 //! It must not know storage, HTTP or the built-in kinds, which definitions never conflict with. Start reading at
 //! [`status()`].

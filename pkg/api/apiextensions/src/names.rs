@@ -116,10 +116,6 @@ fn short_names(wanted: &Names<'_>, had: &Names<'_>, taken: &Taken<'_>) -> Option
             messages.push(message);
         }
     }
-    let message = match messages.as_slice() {
-        [] => return None,
-        [one] => one.clone(),
-        several => format!("[{}]", several.join(", ")),
-    };
-    Some(Conflict { reason: "ShortNamesConflict", message })
+    (!messages.is_empty())
+        .then(|| Conflict { reason: "ShortNamesConflict", message: apimachinery::field::aggregate(&messages) })
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use apimachinery::compact::Projection;
+use apimachinery::decode::TypeError;
 use apimachinery::patch::MergeSchema;
 use apimachinery::{ApiResult, Object, UserInfo, field::ErrorList};
 use model::{Resource, Scale, Strategy, Subresource, Version};
@@ -93,7 +95,7 @@ impl Strategy for BuiltIn {
         &Schema
     }
 
-    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, String> {
+    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, TypeError> {
         let type_ = version.root.map(Type::numbered);
         type_.map_or_else(|| Ok(Vec::new()), |type_| schema::conform_to(type_, object))
     }
@@ -187,6 +189,10 @@ impl Strategy for BuiltIn {
 
     fn cells(&self, _: &Version, object: &Object, now: i64) -> Vec<Value> {
         (self.0.cells)(object, now)
+    }
+
+    fn cell_fields(&self) -> Projection {
+        self.0.cell_fields
     }
 }
 

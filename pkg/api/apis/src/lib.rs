@@ -6,6 +6,7 @@
 //! validation and cells.
 
 mod built_in;
+mod cell_fields;
 pub mod cells;
 pub mod check;
 pub mod openapi;

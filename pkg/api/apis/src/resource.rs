@@ -4,6 +4,7 @@
 //! Objects are untyped trees here, so that unknown fields survive and there is only one form of each object. Validation
 //! therefore reads trees through small accessors.
 
+use apimachinery::compact::Projection;
 use apimachinery::managed::Filter;
 use apimachinery::{GroupVersionKind, Object, UserInfo, field::ErrorList};
 pub use model::{Subresource, SubresourceUpdate, Verbs};
@@ -40,6 +41,8 @@ pub struct Row {
     pub columns: &'static [Column],
     /// The cells of one object, in the order of `columns`. `now` is Unix time in seconds, for ages.
     pub cells: fn(&Object, now: i64) -> Vec<Value>,
+    /// The fields that `cells` reads. A table parses no others.
+    pub cell_fields: Projection,
     /// Field selectors besides `metadata.name` and `metadata.namespace`: label and reader.
     pub selectable: &'static [SelectableField],
     /// This group's other names for selectable fields: alias, label in `selectable`.
@@ -78,6 +81,7 @@ impl Row {
             strategy: Functions::PLAIN,
             columns: crate::cells::NAME_AGE,
             cells: crate::cells::name_age,
+            cell_fields: crate::cell_fields::ANY,
             selectable: &[],
             selector_aliases: &[],
             virtual_resource: false,

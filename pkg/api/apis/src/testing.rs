@@ -55,6 +55,8 @@ pub fn update_errors(row: &Row, old: Object, change: impl FnOnce(&mut Object)) -
 /// The cells of an object as texts.
 pub fn cells(row: &Row, object: &Object) -> Vec<String> {
     let cells = (row.cells)(object, NOW);
+    let projected = apimachinery::compact::Cursor::new(object.to_string().as_bytes()).project(row.cell_fields);
+    assert_eq!(projected.map(|tree| (row.cells)(&tree, NOW)).as_ref(), Some(&cells), "cell_fields of {}", row.kind);
     assert_eq!(cells.len(), row.columns.len(), "cells of {}", row.kind);
     let text = |v: &Value| v.as_str().map_or_else(|| v.to_string(), str::to_owned);
     cells.iter().map(text).collect()

@@ -6,10 +6,22 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult, Object};
 use serde_json::Value;
 
+/// Why a conversion webhook converted nothing, in upstream's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConversionError {
+    /// The webhook gave no answer.
+    #[error("{0}")]
+    Call(String),
+    /// The answer is a refusal, or not a ConversionReview for this request.
+    #[error("{0}")]
+    Answer(String),
+}
+
 /// Calls a definition's conversion webhook. The call blocks, so it must run on a thread that may wait.
 pub trait Converter: Send + Sync {
     /// `webhook` is `spec.conversion.webhook`. Returns one object for each given one, in the same order.
-    fn convert(&self, webhook: &Value, objects: Vec<Object>, api_version: &str) -> Result<Vec<Object>, String>;
+    fn convert(&self, webhook: &Value, objects: Vec<Object>, api_version: &str)
+    -> Result<Vec<Object>, ConversionError>;
 }
 
 /// The conversion strategy of a definition.

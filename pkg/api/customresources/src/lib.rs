@@ -1,4 +1,5 @@
 //! Turns a CustomResourceDefinition into a [`model::Resource`], whose behaviour follows from its schemas.
+//! Follows `k8s.io/apiextensions-apiserver/pkg/registry/customresource`.
 //!
 //! Built-in and custom kinds share one catalogue and one code path. A second registry for custom kinds would need its
 //! own version of every verb.
@@ -11,5 +12,5 @@ mod resource;
 mod strategy;
 mod warnings;
 
-pub use conversion::Converter;
+pub use conversion::{ConversionError, Converter};
 pub use resource::{defines_the_same, resource};

@@ -2,6 +2,7 @@
 
 use std::mem;
 
+use apimachinery::decode::TypeError;
 use apimachinery::field::ErrorList;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::patch::MergeSchema;
@@ -48,7 +49,7 @@ impl Custom {
     }
 
     /// Removes fields that the schema does not have. `metadata` has the schema of all objects.
-    fn prune(&self, schema: Option<&structural::Version>, object: &mut Object) -> Result<Vec<String>, String> {
+    fn prune(&self, schema: Option<&structural::Version>, object: &mut Object) -> Result<Vec<String>, TypeError> {
         let mut metadata = object_mut(object).remove("metadata").unwrap_or_default();
         let mut unknown = match &metadata {
             Value::Null => Vec::new(),
@@ -66,7 +67,7 @@ fn version_of(object: &Object) -> &str {
 }
 
 /// Brings metadata into canonical form.
-fn conform_metadata(metadata: &mut Value) -> Result<Vec<String>, String> {
+fn conform_metadata(metadata: &mut Value) -> Result<Vec<String>, TypeError> {
     let type_ = schema::Type::by_name("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta");
     type_.map_or_else(|| Ok(Vec::new()), |type_| schema::conform_to(type_, metadata))
 }
@@ -81,7 +82,7 @@ impl Strategy for Custom {
         &self.schemas
     }
 
-    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, String> {
+    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, TypeError> {
         self.prune(self.schemas.version(version.name), object)
     }
 

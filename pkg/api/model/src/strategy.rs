@@ -1,5 +1,7 @@
 //! The behaviour of a kind.
 
+use apimachinery::compact::Projection;
+use apimachinery::decode::TypeError;
 use apimachinery::patch::MergeSchema;
 use apimachinery::{ApiResult, Object, UserInfo, field::ErrorList};
 use serde_json::Value;
@@ -13,7 +15,7 @@ pub trait Strategy: Send + Sync {
     fn types(&self) -> &(dyn MergeSchema + Sync);
     /// Brings a decoded object into canonical form. Returns the paths of unknown fields, which it removes, or an error
     /// if the object does not fit the kind.
-    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, String>;
+    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, TypeError>;
     /// Brings a stored object of an earlier form into the current one. Only custom kinds have several forms.
     fn refresh(&self, _: &mut Object) {}
     /// Sets declared and computed defaults. Idempotent.
@@ -75,4 +77,8 @@ pub trait Strategy: Send + Sync {
     fn convert(&self, object: &mut Object, api_version: &str) -> ApiResult<()>;
     /// The cells of an object, in the order of the version's columns. `now` is in Unix seconds, for ages.
     fn cells(&self, version: &Version, object: &Object, now: i64) -> Vec<Value>;
+    /// The fields that [`Self::cells`] reads. A table parses no others.
+    fn cell_fields(&self) -> Projection {
+        Projection::All
+    }
 }

@@ -1,4 +1,5 @@
 //! One generic store for every kind: create, get, list, watch, update, patch, delete and the subresources.
+//! Follows `k8s.io/apiserver/pkg/registry/generic/registry`.
 //!
 //! Objects are untyped trees (`serde_json::Value`). Typed structs would drop unknown fields and be a second form of
 //! every object, so only clients use them; validation reads trees through small accessors. The behaviour of a kind is

@@ -3,6 +3,7 @@
 //! As in upstream, owners are determined after defaulting and before admission, in the version of the client. A write
 //! that would only change times in `managedFields` is skipped.
 
+use apimachinery::decode::TypeError;
 use apimachinery::managed::{self, Applied, Filter, Ordered, Updater, Versions, Writer};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::{MergeSchema, TypeId};
@@ -184,7 +185,7 @@ pub(crate) fn changed_by(
 pub(crate) struct Applicable<'a> {
     pub gvk: &'a GroupVersionKind,
     /// Brings an object into canonical form.
-    pub conform: &'a dyn Fn(&mut Value) -> Result<Vec<String>, String>,
+    pub conform: &'a dyn Fn(&mut Value) -> Result<Vec<String>, TypeError>,
 }
 
 /// Applies a configuration and returns the object in canonical form.

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
+use apimachinery::decode::TypeError;
 use apimachinery::decode::{STRICT_ERRORS_MAX, go_kind};
 use apimachinery::patch::Present;
 use apimachinery::{GroupVersionKind, quantity, time};
@@ -55,7 +56,7 @@ impl ValuePath<'_> {
 
 /// Conforms `object` to its kind. Returns the paths of unknown fields, which are removed, or why the object cannot be
 /// of this kind. Kinds that are not in the table are left unchanged.
-pub fn conform(gvk: &GroupVersionKind, object: &mut Value) -> Result<Vec<String>, String> {
+pub fn conform(gvk: &GroupVersionKind, object: &mut Value) -> Result<Vec<String>, TypeError> {
     match Type::of(gvk) {
         Some(type_) => conform_to(type_, object),
         None => Ok(Vec::new()),
@@ -63,12 +64,13 @@ pub fn conform(gvk: &GroupVersionKind, object: &mut Value) -> Result<Vec<String>
 }
 
 /// The same for a known type.
-pub fn conform_to(type_: Type, object: &mut Value) -> Result<Vec<String>, String> {
+pub fn conform_to(type_: Type, object: &mut Value) -> Result<Vec<String>, TypeError> {
     let mut walk = Walk { unknown: Vec::new() };
     match object {
-        Value::Object(map) => walk.structure(type_, map, None)?,
+        Value::Object(map) => walk.structure(type_, map, None).map_err(TypeError)?,
         other => {
-            return Err(format!("json: cannot unmarshal {} into Go value of type {}", go_kind(other), type_.go_name()));
+            let why = format!("json: cannot unmarshal {} into Go value of type {}", go_kind(other), type_.go_name());
+            return Err(TypeError(why));
         }
     }
     Ok(walk.unknown)
@@ -264,9 +266,7 @@ impl Walk {
             (Base::Bytes, Value::String(text)) => canonical_base64(text),
             (Base::Time, Value::String(text)) => replace(text, time::canonical),
             (Base::MicroTime, Value::String(text)) => replace(text, time::canonical_micro),
-            (Base::Quantity, Value::String(text)) => {
-                replace(text, |t| quantity::canonical(t).map_err(|e| e.to_string()))
-            }
+            (Base::Quantity, Value::String(text)) => replace(text, quantity::canonical),
             (Base::Quantity, Value::Number(number)) => {
                 *value = quantity::canonical(&number.to_string()).map_err(|e| e.to_string())?.into();
                 Ok(())
@@ -337,8 +337,8 @@ fn item_type(field: Field) -> String {
     if field.base() == Base::Bytes { inner.to_owned() } else { inner.trim_start_matches("[]").to_owned() }
 }
 
-fn replace(text: &mut String, canonical: impl Fn(&str) -> Result<String, String>) -> Result<(), String> {
-    let form = canonical(text)?;
+fn replace<E: std::error::Error>(text: &mut String, canonical: fn(&str) -> Result<String, E>) -> Result<(), String> {
+    let form = canonical(text).map_err(|error| error.to_string())?;
     if form != *text {
         *text = form;
     }

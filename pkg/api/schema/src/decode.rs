@@ -11,7 +11,7 @@ use crate::conform::conform;
 pub fn decode(gvk: &GroupVersionKind, body: &[u8], content_type: ContentType) -> ApiResult<(Value, Vec<String>)> {
     let decoded = decode_tree(body, content_type)?;
     let mut object = decoded.object;
-    let unknown = conform(gvk, &mut object).map_err(|e| decode_error(gvk, &e))?;
+    let unknown = conform(gvk, &mut object).map_err(|e| decode_error(gvk, &e.0))?;
     Ok((object, strict_messages(&unknown, &decoded.duplicates)))
 }
 

@@ -41,7 +41,7 @@ pub fn unknown_fields(gvk: &GroupVersionKind, object: &Value) -> Vec<String> {
 
 /// The first value of a wrong type, as an error of Go's decoder.
 pub fn type_errors(gvk: &GroupVersionKind, object: &Value) -> Option<String> {
-    conform(gvk, &mut object.clone()).err()
+    conform(gvk, &mut object.clone()).err().map(|error| error.0)
 }
 
 /// Converts a well-typed object to canonical form; unknown fields are dropped.

@@ -1,5 +1,6 @@
 //! Whole objects inside others (`x-kubernetes-embedded-resource`), with their own `apiVersion`, `kind` and metadata.
 
+use apimachinery::decode::TypeError;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::metadata;
 use apimachinery::tree::Tree;
@@ -10,14 +11,15 @@ use crate::place::ValuePath;
 use crate::table::{Flags, Id, Table};
 
 /// Converts metadata to canonical form. Returns the paths of unknown fields, or why it is not valid metadata.
-pub type Metadata<'a> = dyn Fn(&mut Value) -> Result<Vec<String>, String> + 'a;
+pub type Metadata<'a> = dyn Fn(&mut Value) -> Result<Vec<String>, TypeError> + 'a;
 
 /// Converts the standard fields of embedded objects to canonical form. Returns the paths of unknown fields.
-pub fn conform(table: &Table, root: Id, object: &mut Value, metadata: &Metadata<'_>) -> Result<Vec<String>, String> {
+pub fn conform(table: &Table, root: Id, object: &mut Value, metadata: &Metadata<'_>) -> Result<Vec<String>, TypeError> {
     let (mut unknown, base) = (Vec::new(), Path::default());
     walk_mut(table, root, object, &ValuePath::root(&base), &mut |fields, place| {
         identity(fields, place, metadata, &mut unknown)
-    })?;
+    })
+    .map_err(TypeError)?;
     unknown.sort();
     Ok(unknown)
 }
@@ -39,7 +41,7 @@ fn identity(
         *value = Value::Object(Map::new());
     }
     let given = value.clone();
-    let paths = metadata(value).map_err(|why| Error::invalid(&at, given, why).to_string())?;
+    let paths = metadata(value).map_err(|why| Error::invalid(&at, given, why.0).to_string())?;
     unknown.extend(paths.into_iter().map(|path| format!("{at}.{path}")));
     // An object that was never created has no such time.
     if let Some(fields) = value.as_object_mut().filter(|fields| !fields.has("creationTimestamp")) {

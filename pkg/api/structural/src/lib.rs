@@ -1,4 +1,5 @@
 //! Schemas of custom resources, for their definitions and their objects.
+//! Follows `k8s.io/apiextensions-apiserver/pkg/apiserver/schema`.
 //!
 //! The crate knows no concrete kind and does no I/O. [`definition`] checks the schemas of a definition before it is
 //! stored. [`Schemas`] is the compact form that is kept afterwards: it prunes, defaults and validates objects, and

@@ -10,26 +10,42 @@ pub enum Brackets {
     Forbidden,
 }
 
-const UNKNOWN: &str = "does not refer to a valid field";
-const ENDS: &str = "unexpected end of JSON path";
+/// Why a path leads to no field.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PathError {
+    #[error("does not refer to a valid field")]
+    UnknownField,
+    #[error("unexpected end of JSON path")]
+    End,
+    #[error("array notation is not allowed")]
+    Brackets,
+    #[error("expected ] but got {0}")]
+    Unclosed(String),
+    #[error("expected [ or . but got: {0}")]
+    Separator(String),
+    #[error("expected single quoted string but got {0}")]
+    Unquoted(String),
+    #[error("invalid string literal: invalid syntax")]
+    Escape,
+}
 
 /// The schema of the field at `path`, or why there is none.
-pub fn find<'a>(schema: &'a Value, path: &str, brackets: Brackets) -> Result<&'a Value, String> {
+pub fn find<'a>(schema: &'a Value, path: &str, brackets: Brackets) -> Result<&'a Value, PathError> {
     let mut tokens = Tokens { rest: path };
     let mut schema = schema;
     while let Some(token) = tokens.next() {
         schema = match token {
-            "." => member(schema, tokens.next().ok_or(ENDS)?).ok_or(UNKNOWN)?,
-            "[" if brackets == Brackets::Forbidden => return Err("array notation is not allowed".to_owned()),
+            "." => member(schema, tokens.next().ok_or(PathError::End)?).ok_or(PathError::UnknownField)?,
+            "[" if brackets == Brackets::Forbidden => return Err(PathError::Brackets),
             "[" => {
-                let name = unquote(tokens.next().ok_or(ENDS)?)?;
-                let found = member(schema, &name).ok_or(UNKNOWN)?;
-                match tokens.next().ok_or(ENDS)? {
+                let name = unquote(tokens.next().ok_or(PathError::End)?)?;
+                let found = member(schema, &name).ok_or(PathError::UnknownField)?;
+                match tokens.next().ok_or(PathError::End)? {
                     "]" => found,
-                    other => return Err(format!("expected ] but got {other}")),
+                    other => return Err(PathError::Unclosed(other.to_owned())),
                 }
             }
-            other => return Err(format!("expected [ or . but got: {other}")),
+            other => return Err(PathError::Separator(other.to_owned())),
         };
     }
     Ok(schema)
@@ -50,11 +66,11 @@ fn member<'a>(schema: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// The content of single quotes, with escapes resolved.
-fn unquote(token: &str) -> Result<String, String> {
+fn unquote(token: &str) -> Result<String, PathError> {
     let inner = token.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
-    let inner = inner.ok_or_else(|| format!("expected single quoted string but got {token}"))?;
+    let inner = inner.ok_or_else(|| PathError::Unquoted(token.to_owned()))?;
     let doubled = format!("\"{}\"", inner.replace("\\'", "'").replace('"', "\\\""));
-    serde_json::from_str(&doubled).map_err(|_| "invalid string literal: invalid syntax".to_owned())
+    serde_json::from_str(&doubled).map_err(|_| PathError::Escape)
 }
 
 /// Splits a path into `.`, `[`, `]`, quoted texts, and the text between those.
@@ -121,9 +137,9 @@ mod tests {
             (".spec[", Err("unexpected end of JSON path")),
         ] {
             let found = find(&schema, path, Brackets::Allowed).map(|schema| schema.text("type"));
-            assert_eq!(found, want.map_err(str::to_owned), "{path}");
+            assert_eq!(found.map_err(|error| error.to_string()), want.map_err(str::to_owned), "{path}");
         }
         let plain = find(&schema, ".spec['a.b']", Brackets::Forbidden);
-        assert_eq!(plain, Err("array notation is not allowed".to_owned()));
+        assert_eq!(plain, Err(PathError::Brackets));
     }
 }

@@ -47,7 +47,7 @@ impl Rule {
 /// A compiled rule.
 #[derive(Debug)]
 struct Ready {
-    program: Result<Program, String>,
+    program: Result<Program, cel::CompileError>,
     message: Option<Program>,
     uses_old: bool,
     /// Path of its errors below the value.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::decode::TypeError;
 use apimachinery::field::{Error, ErrorKind, ErrorList, Path};
 use apimachinery::patch::TypeId;
 use apimachinery::tree::Tree;
@@ -91,7 +92,7 @@ impl Version {
     /// Converts a decoded object to the form that upstream's decoding produces. Returns the paths of unknown fields
     /// (`spec.foo`, `spec.list[0].x`), which are removed. The caller handles the object's own `metadata`, and provides
     /// the conversion for that of embedded objects. Fails if a value cannot be decoded at all.
-    pub fn prune(&self, object: &mut Value, metadata: &Metadata<'_>) -> Result<Vec<String>, String> {
+    pub fn prune(&self, object: &mut Value, metadata: &Metadata<'_>) -> Result<Vec<String>, TypeError> {
         let Some(root) = self.root else { return Ok(Vec::new()) };
         let mut unknown = prune(&self.table, root, object);
         if self.embeds {

@@ -10,6 +10,11 @@ use serde_json::{Map, Number, Value};
 
 use crate::status::{ApiError, ApiResult};
 
+/// A value does not have the type that its kind declares. The text is that of Go's decoder.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct TypeError(pub String);
+
 /// Deeper trees are refused. Upstream's limit for JSON is far above what any kind needs.
 pub const DEPTH_MAX: usize = 120;
 /// Further strict errors are not reported.

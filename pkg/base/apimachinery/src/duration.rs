@@ -1,4 +1,4 @@
-//! Ages in the notation of tables: `5m`, `3d4h`.
+//! Ages in the notation of tables: `5m`, `3d4h`. Follows `k8s.io/apimachinery/pkg/util/duration`.
 
 /// The age of `seconds`, as upstream's `HumanDuration` writes it.
 pub fn human_duration(seconds: i64) -> String {

@@ -204,3 +204,8 @@ pub fn go_float(number: f64) -> String {
     let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));
     format!("{digits}e{sign}{exponent:0>2}")
 }
+
+/// Joins messages as upstream's `errors.Aggregate` does: one alone, several in brackets.
+pub fn aggregate(messages: &[impl std::borrow::Borrow<str>]) -> String {
+    if messages.len() == 1 { messages.concat() } else { format!("[{}]", messages.join(", ")) }
+}

@@ -1,4 +1,5 @@
 //! Field selectors: `spec.nodeName=a,status.phase!=Running`. Each resource defines which fields exist.
+//! Follows `k8s.io/apimachinery/pkg/fields`.
 
 use std::fmt;
 

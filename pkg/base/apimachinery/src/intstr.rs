@@ -1,6 +1,12 @@
 //! `IntOrString`: a number, or a text such as `http` or `25%`. It keeps its original JSON type.
+//! Follows `k8s.io/apimachinery/pkg/util/intstr`.
 
 use serde_json::Value;
+
+/// A text where a number or a percentage is needed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid value for IntOrString: invalid type: string is not a percentage")]
+pub struct NotAPercentage;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IntOrString {
@@ -25,13 +31,12 @@ impl IntOrString {
     }
 
     /// The number itself, or the percentage of `total`, rounded up or down. Other texts lead to upstream's error.
-    pub fn scaled(&self, total: i64, round_up: bool) -> Result<i64, String> {
+    pub fn scaled(&self, total: i64, round_up: bool) -> Result<i64, NotAPercentage> {
         let text = match self {
             Self::Int(n) => return Ok(i64::from(*n)),
             Self::String(text) => text,
         };
-        let invalid = || "invalid value for IntOrString: invalid type: string is not a percentage".to_owned();
-        let percent: i64 = text.strip_suffix('%').and_then(|p| p.parse().ok()).ok_or_else(invalid)?;
+        let percent: i64 = text.strip_suffix('%').and_then(|p| p.parse().ok()).ok_or(NotAPercentage)?;
         let product = percent.saturating_mul(total);
         let quotient = product.div_euclid(100);
         Ok(if round_up && product.rem_euclid(100) != 0 { quotient + 1 } else { quotient })

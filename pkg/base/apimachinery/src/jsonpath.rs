@@ -1,7 +1,24 @@
 //! Paths to values, as in `kubectl --output=jsonpath` and in the columns of custom resources: fields, indices, slices,
-//! wildcards, unions, filters with comparisons, and `..` for any depth.
+//! wildcards, unions, filters with comparisons, and `..` for any depth. Follows `k8s.io/client-go/util/jsonpath`.
 
 use serde_json::Value;
+
+/// Why a text is not a path.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JsonPathError {
+    #[error("unterminated array in {0:?}")]
+    Unterminated(String),
+    #[error("unexpected {rest:?} in {path:?}")]
+    Unexpected { rest: String, path: String },
+    #[error("invalid array index {0}")]
+    Index(String),
+    #[error("the step of a slice must be positive")]
+    Step,
+    #[error("unrecognized literal {0}")]
+    Literal(String),
+    #[error("a filter begins with @: {0}")]
+    Filter(String),
+}
 
 /// A parsed path.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,7 +65,7 @@ const VALUES_MAX: usize = 10_000;
 
 impl JsonPath {
     /// Parses paths such as `.spec.list[?(@.type=="x")].value`. A leading `$` or `@` means the same as none.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, JsonPathError> {
         let mut steps = Vec::new();
         let mut rest = text.trim();
         rest = rest.strip_prefix(['$', '@']).unwrap_or(rest);
@@ -56,13 +73,13 @@ impl JsonPath {
             let (step, after) = if let Some(after) = rest.strip_prefix("..") {
                 (Some(Step::Descend), after)
             } else if let Some(inner) = rest.strip_prefix('[') {
-                let end = closing(inner).ok_or_else(|| format!("unterminated array in {text:?}"))?;
+                let end = closing(inner).ok_or_else(|| JsonPathError::Unterminated(text.to_owned()))?;
                 (Some(brackets(inner[..end].trim())?), &inner[end + 1..])
             } else {
                 field(rest.strip_prefix('.').unwrap_or(rest))
             };
             if after.len() == rest.len() {
-                return Err(format!("unexpected {rest:?} in {text:?}"));
+                return Err(JsonPathError::Unexpected { rest: rest.to_owned(), path: text.to_owned() });
             }
             steps.extend(step);
             rest = after;
@@ -137,7 +154,7 @@ fn unquoted(text: &str) -> impl Iterator<Item = (usize, char)> {
     })
 }
 
-fn brackets(inner: &str) -> Result<Step, String> {
+fn brackets(inner: &str) -> Result<Step, JsonPathError> {
     if let Some(filter) = inner.strip_prefix("?(").and_then(|rest| rest.strip_suffix(')')) {
         return filter_of(filter);
     }
@@ -151,14 +168,14 @@ fn brackets(inner: &str) -> Result<Step, String> {
 }
 
 /// One of the parts between commas.
-fn choice(text: &str) -> Result<Step, String> {
+fn choice(text: &str) -> Result<Step, JsonPathError> {
     if text == "*" {
         return Ok(Step::All);
     }
     if let Some(name) = quoted(text) {
         return Ok(Step::Field(name));
     }
-    let wrong = || format!("invalid array index {text}");
+    let wrong = || JsonPathError::Index(text.to_owned());
     if !text.contains(':') {
         return text.parse().map(Step::Index).map_err(|_| wrong());
     }
@@ -171,10 +188,10 @@ fn choice(text: &str) -> Result<Step, String> {
     }
     let [start, end, step] = bounds;
     let step = usize::try_from(step.unwrap_or(1)).ok().filter(|step| *step > 0);
-    Ok(Step::Slice(start, end, step.ok_or("the step of a slice must be positive")?))
+    Ok(Step::Slice(start, end, step.ok_or(JsonPathError::Step)?))
 }
 
-fn filter_of(text: &str) -> Result<Step, String> {
+fn filter_of(text: &str) -> Result<Step, JsonPathError> {
     let found = COMPARISONS.iter().filter_map(|(sign, comparison)| Some((text.find(sign)?, *sign, *comparison)));
     // At the same position, the longer operator comes first in the list and wins.
     let first = found.min_by_key(|(at, ..)| *at);
@@ -183,13 +200,13 @@ fn filter_of(text: &str) -> Result<Step, String> {
             let literal = text[at + sign.len()..].trim();
             let value = match quoted(literal) {
                 Some(text) => text.into(),
-                None => serde_json::from_str(literal).map_err(|_| format!("unrecognized literal {literal}"))?,
+                None => serde_json::from_str(literal).map_err(|_| JsonPathError::Literal(literal.to_owned()))?,
             };
             (&text[..at], Some((comparison, value)))
         }
         None => (text, None),
     };
-    let path = path.trim().strip_prefix('@').ok_or_else(|| format!("a filter begins with @: {text}"))?;
+    let path = path.trim().strip_prefix('@').ok_or_else(|| JsonPathError::Filter(text.to_owned()))?;
     Ok(Step::Where(JsonPath::parse(path)?, compared))
 }
 

@@ -1,4 +1,5 @@
 //! Label selectors: the text form of query parameters and the object form of `spec.selector`.
+//! Follows `k8s.io/apimachinery/pkg/labels`.
 
 use std::fmt;
 

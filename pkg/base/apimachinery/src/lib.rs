@@ -3,6 +3,7 @@
 //!
 //! The crate knows no built-in kind, does no I/O and does not depend on an async runtime. Start reading at [`status`].
 
+pub mod compact;
 pub mod cron;
 pub mod decode;
 pub mod diff;

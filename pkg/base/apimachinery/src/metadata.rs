@@ -1,4 +1,4 @@
-//! Validates the metadata of whole objects, including embedded ones.
+//! Validates the metadata of whole objects, including embedded ones. Follows `k8s.io/apimachinery/pkg/api/validation`.
 
 use serde_json::{Map, Value};
 

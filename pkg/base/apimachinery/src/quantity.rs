@@ -1,5 +1,5 @@
 //! `resource.Quantity`: fixed-point numbers with decimal, binary or exponent suffixes, represented exactly in nano
-//! units.
+//! units. Follows `k8s.io/apimachinery/pkg/api/resource`.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

@@ -1,4 +1,5 @@
 //! The API's only error format: `meta/v1` `Status`, with upstream's codes, reasons and messages.
+//! Follows `k8s.io/apimachinery/pkg/api/errors`.
 
 use serde_json::{Map, Value, json};
 
@@ -139,7 +140,7 @@ impl ApiError {
                 let mut seen = std::collections::BTreeSet::new();
                 let texts: Vec<String> =
                     many.iter().map(ToString::to_string).filter(|t| seen.insert(t.clone())).collect();
-                if texts.len() == 1 { texts.concat() } else { format!("[{}]", texts.join(", ")) }
+                crate::field::aggregate(&texts)
             }
         };
         let causes = errors

@@ -3,6 +3,14 @@
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, Unit};
 
+/// A text that is not a time. Go names the first part of the layout that does not match; for most texts that is the year.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("parsing time {text:?} as {layout:?}: cannot parse {text:?} as \"2006\"")]
+pub struct TimeError {
+    text: String,
+    layout: &'static str,
+}
+
 /// The current time as in `metadata.creationTimestamp`: `2026-01-02T03:04:05Z`.
 pub fn now_rfc3339() -> String {
     // Called for every write. jiff's own format of whole seconds is the same, and several times faster.
@@ -63,7 +71,7 @@ pub fn parse_seconds(text: &str) -> Option<i64> {
 }
 
 /// The canonical `Time` for `text`, or Go's error.
-pub fn canonical(text: &str) -> Result<String, String> {
+pub fn canonical(text: &str) -> Result<String, TimeError> {
     if is_canonical(text) {
         return Ok(text.to_owned());
     }
@@ -71,7 +79,7 @@ pub fn canonical(text: &str) -> Result<String, String> {
 }
 
 /// The canonical `MicroTime` for `text`, or Go's error.
-pub fn canonical_micro(text: &str) -> Result<String, String> {
+pub fn canonical_micro(text: &str) -> Result<String, TimeError> {
     parse(text).map(format_micro).ok_or_else(|| parse_error(text, "2006-01-02T15:04:05.000000Z07:00"))
 }
 
@@ -84,9 +92,8 @@ fn floor_second(at: Timestamp) -> Timestamp {
     if at.subsec_nanosecond() < 0 { Timestamp::new(at.as_second() - 1, 0).unwrap_or(at) } else { at }
 }
 
-fn parse_error(text: &str, layout: &str) -> String {
-    // Go names the first part of the layout that does not match; for texts that are no times at all that is the year.
-    format!("parsing time {text:?} as {layout:?}: cannot parse {text:?} as \"2006\"")
+fn parse_error(text: &str, layout: &'static str) -> TimeError {
+    TimeError { text: text.to_owned(), layout }
 }
 
 /// Whole seconds from `then` to `now`, both RFC 3339; `None` if one of them is not a time.

@@ -1,5 +1,5 @@
 //! Rules for names, labels and simple values, with upstream's messages. Every function returns the reasons why a text
-//! is invalid; none means that it is valid.
+//! is invalid; none means that it is valid. Follows `k8s.io/apimachinery/pkg/util/validation`.
 
 /// Longest DNS-1123 and DNS-1035 label.
 pub const DNS_LABEL_MAX: usize = 63;

@@ -11,6 +11,7 @@
 
 mod ast;
 mod check;
+mod compile_error;
 mod cost;
 mod environment;
 mod failure;
@@ -30,6 +31,7 @@ mod token;
 mod types;
 mod value;
 
+pub use compile_error::CompileError;
 pub use cost::{Range, Shape};
 pub use environment::Environment;
 pub use failure::Failure;
@@ -38,7 +40,7 @@ pub use library::access::{Access, Authorizer, Verdict};
 pub use parser::{is_identifier, is_reserved};
 pub use run::{Budget, Program, Variables};
 pub use types::Type;
-pub use value::{Value, escape};
+pub use value::{ObjectTypeError, Value, escape};
 
 use ast::Expr;
 use check::{Checked, Origin};
@@ -55,7 +57,7 @@ pub struct Compiled {
     /// The estimated cost of an evaluation, from the best to the worst case.
     pub cost: Range,
     /// The program, or why it cannot be evaluated: a constant in it has no value.
-    pub program: Result<Program, String>,
+    pub program: Result<Program, CompileError>,
 }
 
 impl Environment {
@@ -65,26 +67,26 @@ impl Environment {
     }
 
     /// The type and the estimated cost of a new expression, or why it does not compile, in the API server's words.
-    pub fn estimate(&self, text: &str) -> Result<Compiled, String> {
+    pub fn estimate(&self, text: &str) -> Result<Compiled, CompileError> {
         let compiled = self.with_checked(text, Origin::New, |expr, mut checked| {
             let cost = cost::estimate(expr, &mut checked.notes, self);
             Compiled { of: checked.of.clone(), cost, program: Program::new(expr, checked, self) }
         });
-        compiled.map_err(|issues| format!("compilation failed: {issues}"))
+        compiled.map_err(CompileError::Issues)
     }
 
     /// A program for an expression whose type must be one of `wanted` (any, if that is empty), or why there is none, in
     /// the API server's words. Errors that only apply to new expressions are ignored.
-    pub fn program(&self, text: &str, wanted: &[Type]) -> Result<Program, String> {
+    pub fn program(&self, text: &str, wanted: &[Type]) -> Result<Program, CompileError> {
         self.program_of(text, wanted, Origin::Stored)
     }
 
-    fn program_of(&self, text: &str, wanted: &[Type], origin: Origin) -> Result<Program, String> {
+    fn program_of(&self, text: &str, wanted: &[Type], origin: Origin) -> Result<Program, CompileError> {
         let planned = self.with_checked(text, origin, |expr, checked| {
             is_wanted(&checked.of, wanted)?;
             Program::new(expr, checked, self)
         });
-        planned.map_err(|issues| format!("compilation failed: {issues}"))?
+        planned.map_err(CompileError::Issues)?
     }
 
     /// Passes a checked expression to `then`, on a sufficiently large stack.
@@ -111,21 +113,17 @@ impl Environment {
 
     /// The type of a new expression that can be evaluated, which must be one of `wanted` (any, if that is empty);
     /// otherwise the reason in the API server's words.
-    pub fn compile_to(&self, text: &str, wanted: &[Type]) -> Result<Type, String> {
+    pub fn compile_to(&self, text: &str, wanted: &[Type]) -> Result<Type, CompileError> {
         self.program_of(text, wanted, Origin::New).map(|program| program.result_type().clone())
     }
 }
 
 /// Returns an error if the type is not one of the wanted ones.
-fn is_wanted(found: &Type, wanted: &[Type]) -> Result<(), String> {
+fn is_wanted(found: &Type, wanted: &[Type]) -> Result<(), CompileError> {
     if wanted.is_empty() || wanted.contains(found) {
         return Ok(());
     }
-    let names: Vec<String> = wanted.iter().map(Type::declared).collect();
-    Err(match &names[..] {
-        [one] => format!("must evaluate to {one} but got {}", found.declared()),
-        _ => format!("must evaluate to one of [{}] but got {}", names.join(" "), found.declared()),
-    })
+    Err(CompileError::ResultType { wanted: wanted.to_vec(), found: found.clone() })
 }
 
 /// Runs `work` on a separate stack that is large enough for any expression.

@@ -258,19 +258,26 @@ impl Connection for Guarded {
     }
 }
 
+/// Why a text is not the URL of a server.
+#[derive(Debug, thiserror::Error)]
+pub enum AddressError {
+    #[error("it must begin with https://")]
+    Scheme,
+    #[error("it must be https://HOST or https://HOST:PORT")]
+    Form,
+    #[error(transparent)]
+    Uri(#[from] http::uri::InvalidUri),
+}
+
 /// Returns `host:port` of a server's URL. The default port is 6443.
-///
-/// # Errors
-///
-/// Describes the problem with the URL, for the user.
-pub fn server_address(url: &str) -> Result<String, String> {
-    let rest = url.strip_prefix("https://").ok_or("it must begin with https://")?;
+pub fn server_address(url: &str) -> Result<String, AddressError> {
+    let rest = url.strip_prefix("https://").ok_or(AddressError::Scheme)?;
     let authority = rest.trim_end_matches('/');
     if authority.is_empty() || authority.contains('/') {
-        return Err("it must be https://HOST or https://HOST:PORT".to_owned());
+        return Err(AddressError::Form);
     }
-    let uri: Uri = url.parse().map_err(|error| format!("{error}"))?;
-    let host = uri.host().ok_or("it has no host")?;
+    let uri: Uri = url.parse()?;
+    let host = uri.host().ok_or(AddressError::Form)?;
     Ok(format!("{host}:{}", uri.port_u16().unwrap_or(6443)))
 }
 
@@ -338,7 +345,11 @@ mod tests {
             ("https://", Err("it must be https://HOST or https://HOST:PORT")),
             ("https://a/b", Err("it must be https://HOST or https://HOST:PORT")),
         ] {
-            assert_eq!(server_address(url), want.map(str::to_owned).map_err(str::to_owned), "{url}");
+            assert_eq!(
+                server_address(url).map_err(|error| error.to_string()),
+                want.map(str::to_owned).map_err(str::to_owned),
+                "{url}"
+            );
         }
     }
 }

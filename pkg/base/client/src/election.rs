@@ -1,4 +1,5 @@
 //! Leader election with a `coordination.k8s.io/v1` Lease: one of several processes runs the loops.
+//! Follows `k8s.io/client-go/tools/leaderelection`.
 //!
 //! A Lease has expired when *this* process has seen it unchanged for its whole duration; clocks are never compared.
 //! Followers do not poll. They watch the Lease, so that they take over at once when it is released, and set a timer for

@@ -1,4 +1,5 @@
 //! Shared informers: a process lists and watches each kind and scope once, for any number of loops.
+//! Follows `k8s.io/client-go/tools/cache`.
 //!
 //! Guarantees: a store never goes back in time. After [`Informer::synced`] it holds a complete list. Every subscriber
 //! and handler gets the last state of each object, deletions included, across reconnects and relists. A store may lag

@@ -1,5 +1,5 @@
 //! A work queue of keys. A key is in the queue at most once and is never processed by two workers at once. If it is
-//! added while being processed, it is processed again.
+//! added while being processed, it is processed again. Follows `k8s.io/client-go/util/workqueue`.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet, VecDeque};

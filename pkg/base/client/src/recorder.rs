@@ -1,5 +1,6 @@
 //! Events, as shown by `kubectl describe`. A repeated Event increases the count of the first one. Floods about one
 //! object are combined and limited. A slow server never blocks a loop: Events that do not fit the queue are dropped.
+//! Follows `k8s.io/client-go/tools/record`.
 //!
 //! Upstream's components write two forms: `v1` (controllers, kubelet) and `events.k8s.io/v1` (scheduler, kube-proxy).
 

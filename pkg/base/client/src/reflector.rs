@@ -1,5 +1,5 @@
 //! Keeps a copy of a collection: lists it, watches from the list's revision on, and lists again only if the server no
-//! longer has that revision (410).
+//! longer has that revision (410). Follows `k8s.io/client-go/tools/cache`.
 //!
 //! Events stay in order, and a lost connection resumes at the last revision that was seen, bookmarks included. The
 //! [`Sink`] gets each relist as a whole, so that it finds deletions by comparison. No event is skipped: if one cannot

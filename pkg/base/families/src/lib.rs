@@ -152,22 +152,33 @@ impl<T: fmt::Display> fmt::Display for PerFamily<T> {
     }
 }
 
-impl<T: FromStr<Err: fmt::Display> + HasFamily> FromStr for PerFamily<T> {
-    type Err = String;
+/// Why a text is not one value for each family.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    #[error("{text:?}: {why}")]
+    Value { text: String, why: String },
+    #[error("more than two values; give one, or one of IPv4 and one of IPv6")]
+    Count,
+    #[error("both are {0}; give one of IPv4 and one of IPv6")]
+    SameFamily(Family),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl<T: FromStr<Err: fmt::Display> + HasFamily> FromStr for PerFamily<T> {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let mut values = text.split(',').map(|part| {
             let part = part.trim();
-            part.parse::<T>().map_err(|error| format!("{part:?}: {error}"))
+            part.parse::<T>().map_err(|error| ParseError::Value { text: part.to_owned(), why: error.to_string() })
         });
         // `split` returns at least one part.
-        let primary = values.next().unwrap_or_else(|| Err("empty".to_owned()))?;
+        let primary = values.next().unwrap_or(Err(ParseError::Count))?;
         let secondary = values.next().transpose()?;
         if values.next().is_some() {
-            return Err("more than two values; give one, or one of IPv4 and one of IPv6".to_owned());
+            return Err(ParseError::Count);
         }
         let family = primary.family();
-        Self::new(primary, secondary).ok_or_else(|| format!("both are {family}; give one of IPv4 and one of IPv6"))
+        Self::new(primary, secondary).ok_or(ParseError::SameFamily(family))
     }
 }
 
@@ -202,7 +213,7 @@ mod tests {
             ("fd00::1,fd00::2", "both are IPv6"),
             ("10.0.0.1,fd00::1,10.0.0.2", "more than two"),
         ] {
-            let error = text.parse::<PerFamily<IpAddr>>().unwrap_err();
+            let error = text.parse::<PerFamily<IpAddr>>().unwrap_err().to_string();
             assert!(error.contains(cause), "{text:?}: {error}");
         }
     }

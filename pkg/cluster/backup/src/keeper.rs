@@ -19,6 +19,15 @@ use crate::folder::{self, Listed};
 use crate::restore;
 use crate::saving::Saving;
 
+/// Why this server's state is not worth saving.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WrongState {
+    #[error("this server saves no snapshots: {0}")]
+    Damaged(String),
+    #[error("this server saves no snapshots: {0}. Save one on another server")]
+    Diverged(String),
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
     outcome: &'static str,
@@ -84,7 +93,7 @@ impl SnapshotKeeper {
     }
 
     /// Checks that the state is worth saving. Returns a warning if it may be wrong, and an error if it is known to be.
-    pub fn check_state(&self) -> Result<Option<String>, String> {
+    pub fn check_state(&self) -> Result<Option<String>, WrongState> {
         check_integrity(&self.0.source.storage.integrity())
     }
 
@@ -177,13 +186,12 @@ impl Source {
     }
 }
 
-fn check_integrity(known: &Integrity) -> Result<Option<String>, String> {
+fn check_integrity(known: &Integrity) -> Result<Option<String>, WrongState> {
     let Some(problem) = known.problem() else { return Ok(None) };
     if known.damaged.is_none() && known.unclear {
         return Ok(Some(problem));
     }
-    let remedy = if known.damaged.is_none() { ". Save one on another server" } else { "" };
-    Err(format!("this server saves no snapshots: {problem}{remedy}"))
+    Err(if known.damaged.is_some() { WrongState::Damaged(problem) } else { WrongState::Diverged(problem) })
 }
 
 #[cfg(test)]
@@ -205,7 +213,7 @@ mod tests {
         ] {
             let checked = check_integrity(&known);
             assert_eq!(checked.is_err(), refused, "{known:?}");
-            let text = checked.unwrap_or_else(Some).unwrap_or_default();
+            let text = checked.unwrap_or_else(|error| Some(error.to_string())).unwrap_or_default();
             assert_eq!((!text.is_empty(), text.contains("Save one on another server")), (problem, remedy), "{text}");
         }
     }

@@ -3,17 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use crate::error::{Error, ServerProblem, TokenProblem};
+use crate::protocol::{KeysRequest, MemberRequest, SharedKeys};
 use auth::bootstrap::joining::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH};
 use client::balanced::server_address;
 use client::{Balanced, Client, Servers, raw};
-use join_protocol::{KeysRequest, MemberRequest, SharedKeys};
 use pki::JoinToken;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// The error of an agent that has neither a valid certificate nor a token.
-pub const TOKEN_NEEDED: &str = "a token is needed to join: give --token, --token-file or CORACLE_TOKEN; `coracle token create` on a server creates one";
 const USER_AGENT: &str = "coracle-join";
 /// How long to wait for a server that is starting, and the pause between attempts.
 const STARTING_LIMIT: Duration = Duration::from_secs(60);
@@ -24,8 +22,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Anything larger is not a certificate file.
 const AUTHORITY_BYTES_MAX: usize = 64 << 10;
 
-/// A cluster that this machine joins. All errors are one line for the user who started the join: the cause and the
-/// remedy.
+/// A cluster that this machine joins.
 pub struct ClusterClient {
     servers: Servers,
     /// The certificate of the servers' authority, PEM.
@@ -38,24 +35,23 @@ pub struct ClusterClient {
 impl ClusterClient {
     /// Gets the certificate of the servers' authority from the server at `url` and checks it against the hash in the
     /// token. The list of servers is kept in `servers_file`.
-    pub async fn find(url: &str, token: &str, servers_file: Option<PathBuf>) -> anyhow::Result<Self> {
-        let address = server_address(url).map_err(|why| anyhow!("--server {url}: {why}"))?;
-        let token = JoinToken::parse(token).context("--token")?;
+    pub async fn find(url: &str, token: &str, servers_file: Option<PathBuf>) -> Result<Self, Error> {
+        let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
+        let token = JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))?;
         let servers = Servers::new(&address, servers_file);
         let tls = pki::tls::unverified_client()?.with_no_client_auth();
         let unverified = Balanced::new(servers.clone(), tls).client(USER_AGENT);
         let answer = retry_while_starting(url, || raw::get(&unverified, AUTHORITY_PATH)).await;
         let ca_pem = answer.map_err(|error| explain_missing_authority(url, &error))?;
         if ca_pem.len() > AUTHORITY_BYTES_MAX || pki::tls::certs_from_pem(ca_pem.as_bytes()).is_err() {
-            bail!("--server {url}: {NOT_CORACLE}");
+            return Err(Error::server(url, ServerProblem::NotCoracle));
         }
         let found = pki::fingerprint(ca_pem.as_bytes());
         match &token.ca_hash {
-            Some(expected) if *expected != found => bail!(
-                "--token: it is for another cluster than --server {url} (the token has the CA hash {}…, the server has {}…)",
-                &expected[..12],
-                &found[..12]
-            ),
+            Some(expected) if *expected != found => {
+                let problem = TokenProblem::NotThisServer { url: url.to_owned(), expected: expected.clone(), found };
+                return Err(Error::Token(problem));
+            }
             Some(_) => {}
             None => tracing::warn!(
                 ca_sha256 = found,
@@ -66,14 +62,11 @@ impl ClusterClient {
     }
 
     /// Connects to a cluster that this machine joined earlier, whose authority it knows.
-    pub fn known(url: &str, token: Option<&str>, servers_file: PathBuf, ca_pem: String) -> anyhow::Result<Self> {
-        let address = server_address(url).map_err(|why| anyhow!("--server {url}: {why}"))?;
-        let token = token.map(JoinToken::parse).transpose().context("--token")?;
+    pub fn known(url: &str, token: Option<&str>, servers_file: PathBuf, ca_pem: String) -> Result<Self, Error> {
+        let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
+        let token = token.map(JoinToken::parse).transpose().map_err(|why| Error::Token(TokenProblem::Form(why)))?;
         if token.as_ref().is_some_and(|token| !token.trusts(&ca_pem)) {
-            bail!(
-                "--token: it is for another cluster than the one that this machine belongs to; to join that one instead, \
-                 remove the agent folder in --data-dir"
-            );
+            return Err(Error::Token(TokenProblem::NotThisMachine));
         }
         Ok(Self { servers: Servers::new(&address, Some(servers_file)), ca_pem, url: url.to_owned(), token })
     }
@@ -89,53 +82,53 @@ impl ClusterClient {
     }
 
     /// Connections to the cluster's servers that present `identity`, if there is one.
-    pub fn connect(&self, identity: Option<&pki::Identity>) -> anyhow::Result<Balanced> {
+    pub fn connect(&self, identity: Option<&pki::Identity>) -> Result<Balanced, Error> {
         let certs = pki::tls::certs_from_pem(self.ca_pem.as_bytes())?;
         Ok(Balanced::new(self.servers.clone(), pki::tls::client_config(pki::tls::roots(&certs)?, identity)?))
     }
 
     /// A client that authenticates with the token.
-    pub fn with_token(&self) -> anyhow::Result<Client> {
-        let token = self.token.as_ref().context(TOKEN_NEEDED)?;
+    pub fn with_token(&self) -> Result<Client, Error> {
+        let token = self.token.as_ref().ok_or(Error::TokenNeeded)?;
         let client = self.connect(None)?.client_with_token(USER_AGENT, &token.secret);
-        client.ok_or_else(|| anyhow!("--token: it has invalid characters"))
+        client.ok_or(Error::Token(TokenProblem::Characters))
     }
 
-    /// Reads what the server says about the cluster, see [`join_protocol::ClusterInfoResponse`].
-    pub async fn cluster_info<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
+    /// Reads what the server says about the cluster, see [`crate::protocol::ClusterInfoResponse`].
+    pub async fn cluster_info<T: DeserializeOwned>(&self) -> Result<T, Error> {
         self.cluster_info_as(None).await
     }
 
     /// The same with a node's certificate, if there is one, instead of the token.
-    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(&self, node: Option<&pki::Leaf>) -> anyhow::Result<T> {
+    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(&self, node: Option<&pki::Leaf>) -> Result<T, Error> {
         let client = match node {
             Some(leaf) => self.connect(Some(&pki::Identity::new(leaf)?))?.client(USER_AGENT),
             None => self.with_token()?,
         };
         let answer = retry_while_starting(&self.url, || raw::get(&client, CONFIG_PATH)).await;
         let text = answer.map_err(|error| self.explain(&error))?;
-        serde_json::from_str(&text).with_context(|| format!("response of {CONFIG_PATH}"))
+        serde_json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })
     }
 
     /// Gets the keys that all servers of the cluster share.
-    pub async fn request_keys(&self, request: &KeysRequest) -> anyhow::Result<SharedKeys> {
+    pub async fn request_keys(&self, request: &KeysRequest) -> Result<SharedKeys, Error> {
         let response = self.post(SERVERS_PATH, serde_json::to_value(request)?).await?;
-        serde_json::from_value(response).with_context(|| format!("response of {SERVERS_PATH}"))
+        serde_json::from_value(response).map_err(|cause| Error::Response { path: SERVERS_PATH, cause })
     }
 
     /// Asks the cluster to make the server `name` a member.
-    pub async fn request_membership(&self, name: &str, request: &MemberRequest) -> anyhow::Result<()> {
+    pub async fn request_membership(&self, name: &str, request: &MemberRequest) -> Result<(), Error> {
         self.post(&format!("{SERVERS_PATH}/{name}"), serde_json::to_value(request)?).await.map(drop)
     }
 
-    async fn post(&self, path: &str, body: Value) -> anyhow::Result<Value> {
+    async fn post(&self, path: &str, body: Value) -> Result<Value, Error> {
         let client = self.with_token()?;
         let answer = retry_while_starting(&self.url, || raw::send(&client, "POST", path, &body)).await;
         answer.map_err(|error| self.explain(&error))
     }
 
     /// Describes a failed request to this cluster.
-    pub fn explain(&self, error: &kube::Error) -> anyhow::Error {
+    pub fn explain(&self, error: &kube::Error) -> Error {
         explain(&self.url, error)
     }
 }
@@ -167,43 +160,29 @@ fn is_starting(error: &kube::Error) -> bool {
     status.code == 503 && status.details.as_ref().is_some_and(|details| details.retry_after_seconds > 0)
 }
 
-const NOT_CORACLE: &str = "this is not a Coracle server";
-
 /// Describes why the certificate of the servers' authority could not be read. That request has no token.
-fn explain_missing_authority(url: &str, error: &kube::Error) -> anyhow::Error {
+fn explain_missing_authority(url: &str, error: &kube::Error) -> Error {
     match error {
-        kube::Error::Api(status) if status.code != 503 => anyhow!("--server {url}: {NOT_CORACLE}"),
+        kube::Error::Api(status) if status.code != 503 => Error::server(url, ServerProblem::NotCoracle),
         error => explain(url, error),
     }
 }
 
-fn explain(url: &str, error: &kube::Error) -> anyhow::Error {
-    if let kube::Error::Api(status) = error {
-        return match status.code {
-            401 => {
-                anyhow!("--token: the cluster of --server {url} does not know it; it may have expired or been replaced")
-            }
-            403 => anyhow!(
-                "--token: it is for agents, not servers; the server token is in server/token in the data folder of a server"
-            ),
-            404 => anyhow!("--server {url}: {NOT_CORACLE}"),
-            _ => anyhow!("--server {url}: {}", status.message),
-        };
-    }
+fn explain(url: &str, error: &kube::Error) -> Error {
     // TLS errors show their reason only in the Debug form.
     let reasons = format!("{error:?}");
-    if reasons.contains("NotValidYet") || reasons.contains("Expired") {
-        return anyhow!(
-            "--server {url}: its certificate is not valid at this machine's time; set the clock (timedatectl set-ntp true)"
-        );
-    }
-    if reasons.contains("InvalidCertificate") {
-        return anyhow!("--server {url}: its certificate is not from the cluster that the token is for");
-    }
-    anyhow!(
-        "--server {url}: no server answers there; is it running, and does a firewall block its port? ({})",
-        raw::root_cause(error)
-    )
+    let problem = match error {
+        kube::Error::Api(status) => match status.code {
+            401 => return Error::Token(TokenProblem::Unknown(url.to_owned())),
+            403 => return Error::Token(TokenProblem::ForAgents),
+            404 => ServerProblem::NotCoracle,
+            _ => ServerProblem::Refusal(status.message.clone()),
+        },
+        _ if reasons.contains("NotValidYet") || reasons.contains("Expired") => ServerProblem::Clock,
+        _ if reasons.contains("InvalidCertificate") => ServerProblem::Certificate,
+        _ => ServerProblem::Unreachable(raw::root_cause(error).to_string()),
+    };
+    Error::server(url, problem)
 }
 
 #[cfg(test)]

@@ -2,11 +2,15 @@
 //! or a node needs from it.
 //!
 //! It must not know the store, nor flags beyond their names in messages. Start reading at [`ClusterClient`], which both
-//! servers and agents use; [`node`] is what an agent does with it.
+//! servers and agents use; [`node`] is what an agent does with it. [`protocol`] has the messages, which the cluster's side
+//! uses too.
 
 mod cluster_client;
+mod error;
 pub mod node;
 mod node_certificate;
+pub mod protocol;
 mod serving_certificate;
 
-pub use cluster_client::{ClusterClient, TOKEN_NEEDED};
+pub use cluster_client::ClusterClient;
+pub use error::{Error, ServerProblem, TokenProblem};

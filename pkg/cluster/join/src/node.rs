@@ -7,15 +7,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use crate::error::Error;
+use crate::protocol::ClusterInfo;
 use client::{Balanced, Informers};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::task::supervise;
-use join_protocol::ClusterInfo;
 use pki::{Identity, Leaf, Sans, SignerName};
 
-use crate::cluster_client::{ClusterClient, TOKEN_NEEDED};
+use crate::cluster_client::ClusterClient;
 use crate::node_certificate::NodeCertificate;
 use crate::serving_certificate;
 
@@ -30,13 +30,12 @@ impl ClusterFolder {
         Self(data_dir.join("agent/cluster"))
     }
 
-    fn create(data_dir: &Path) -> anyhow::Result<Self> {
+    fn create(data_dir: &Path) -> Result<Self, Error> {
         let folder = Self::of(data_dir);
-        std::fs::create_dir_all(&folder.0)
-            .with_context(|| format!("cannot create --data-dir {}", data_dir.display()))?;
+        std::fs::create_dir_all(&folder.0).map_err(|cause| Error::DataDir { path: data_dir.to_owned(), cause })?;
         for dir in [data_dir, folder.0.as_path()] {
             std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
-                .with_context(|| dir.display().to_string())?;
+                .map_err(|cause| Error::file(dir, cause))?;
         }
         Ok(folder)
     }
@@ -71,7 +70,7 @@ impl ClusterFolder {
         Some((ca_pem, info))
     }
 
-    fn save(&self, info: &ClusterInfo) -> anyhow::Result<()> {
+    fn save(&self, info: &ClusterInfo) -> Result<(), Error> {
         pki::write_private(&self.info(), &serde_json::to_vec(info)?)?;
         Ok(())
     }
@@ -106,21 +105,21 @@ pub struct JoinedNode {
 
 impl JoinedNode {
     /// Joins the cluster, or resumes with what an earlier start saved. A failed join leaves nothing behind.
-    pub async fn join(agent: &Agent<'_>) -> anyhow::Result<Self> {
+    pub async fn join(agent: &Agent<'_>) -> Result<Self, Error> {
         let folder = ClusterFolder::create(agent.data_dir)?;
         let is_new = folder.load().is_none();
         let joined = async {
             let certificate = folder.client_certificate(agent.node_name);
             let leaf = certificate.load()?;
             let (cluster, info) = find_cluster(agent, &folder, leaf.as_ref()).await?;
-            info.check_backend(agent.flannel_backend).map_err(anyhow::Error::msg)?;
+            info.check_backend(agent.flannel_backend)?;
             let leaf = match leaf {
                 Some(leaf) => leaf,
                 None => request_with_token(&cluster, &certificate).await?,
             };
             Ok((cluster, info, certificate, leaf))
         };
-        let joined = joined.await.inspect_err(|_: &anyhow::Error| {
+        let joined = joined.await.inspect_err(|_: &Error| {
             if is_new && let Err(error) = std::fs::remove_dir_all(&folder.0) {
                 tracing::warn!(%error, folder = %folder.0.display(), "cannot remove the files of the failed join");
             }
@@ -131,7 +130,7 @@ impl JoinedNode {
 
     /// Connects to the servers as this node. All of its components share these connections. Until shutdown, its
     /// certificate is renewed and the list of servers updated.
-    pub fn connect(&self, shutdown: &Shutdown) -> anyhow::Result<Balanced> {
+    pub fn connect(&self, shutdown: &Shutdown) -> Result<Balanced, Error> {
         let own = Identity::new(&self.leaf)?;
         let servers = self.cluster.connect(Some(&own))?;
         self.keep_client_certificate(own, &servers, shutdown);
@@ -163,7 +162,7 @@ impl JoinedNode {
         ips: Vec<IpAddr>,
         servers: &Balanced,
         shutdown: &Shutdown,
-    ) -> anyhow::Result<Identity> {
+    ) -> Result<Identity, Error> {
         let certificate = NodeCertificate {
             dir: self.folder.0.clone(),
             file: "serving-kubelet",
@@ -180,10 +179,10 @@ async fn find_cluster(
     agent: &Agent<'_>,
     folder: &ClusterFolder,
     leaf: Option<&Leaf>,
-) -> anyhow::Result<(ClusterClient, ClusterInfo)> {
+) -> Result<(ClusterClient, ClusterInfo), Error> {
     let Some((ca_pem, saved)) = folder.load() else {
         let cluster =
-            ClusterClient::find(agent.server, agent.token.context(TOKEN_NEEDED)?, Some(folder.servers())).await?;
+            ClusterClient::find(agent.server, agent.token.ok_or(Error::TokenNeeded)?, Some(folder.servers())).await?;
         let info = cluster_info(&cluster, None).await?;
         pki::write_private(&folder.authority(), cluster.ca_pem().as_bytes())?;
         folder.save(&info)?;
@@ -194,28 +193,28 @@ async fn find_cluster(
         Ok(Ok(info)) => {
             // A full disk must not keep the node from starting.
             if let Err(error) = folder.save(&info) {
-                tracing::warn!(error = format!("{error:#}"), "cannot save the cluster info");
+                tracing::warn!(%error, "cannot save the cluster info");
             }
             return Ok((cluster, info));
         }
-        Ok(Err(error)) => tracing::warn!(error = format!("{error:#}"), "starting with the saved cluster info"),
+        Ok(Err(error)) => tracing::warn!(%error, "starting with the saved cluster info"),
         Err(_) => tracing::warn!("no server answers; starting with the saved cluster info"),
     }
     Ok((cluster, saved))
 }
 
-async fn cluster_info(cluster: &ClusterClient, leaf: Option<&Leaf>) -> anyhow::Result<ClusterInfo> {
+async fn cluster_info(cluster: &ClusterClient, leaf: Option<&Leaf>) -> Result<ClusterInfo, Error> {
     let info: ClusterInfo = cluster.cluster_info_as(leaf).await?;
     let now = SystemClock.wall().as_secs();
-    info.check_agent(component_base::version::KUBERNETES, now).map_err(anyhow::Error::msg)?;
+    info.check_agent(component_base::version::KUBERNETES, now)?;
     Ok(info)
 }
 
-async fn request_with_token(cluster: &ClusterClient, certificate: &NodeCertificate) -> anyhow::Result<Leaf> {
+async fn request_with_token(cluster: &ClusterClient, certificate: &NodeCertificate) -> Result<Leaf, Error> {
     let requested = certificate.request(&cluster.with_token()?).await;
-    requested.map_err(|error| match error.downcast_ref::<kube::Error>() {
-        Some(cause) => cluster.explain(cause),
-        None => error.context(format!("joining as node {:?}", certificate.node)),
+    requested.map_err(|error| match error {
+        Error::Api(cause) => cluster.explain(&cause),
+        other => Error::Node { node: certificate.node.clone(), cause: Box::new(other) },
     })
 }
 
@@ -229,7 +228,7 @@ mod tests {
         let data_dir = dir.path().join("data");
         let folder = ClusterFolder::create(&data_dir).expect("created");
         let info = ClusterInfo {
-            ranges: join_protocol::ClusterRanges {
+            ranges: crate::protocol::ClusterRanges {
                 cluster_cidr: "10.42.0.0/16".parse().expect("a range"),
                 service_cidr: "10.43.0.0/16".parse().expect("a range"),
                 cluster_dns: "10.43.0.10".parse().expect("an address"),

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
 use client::{Client, Informers, Scope};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
@@ -11,6 +10,8 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use kube::api::{Api, ObjectMeta, PostParams};
 use pki::{KeyPair, Leaf, Sans, SignerName};
+
+use crate::error::Error;
 
 /// How long to wait until a request is approved or denied.
 const DECISION_LIMIT: Duration = Duration::from_secs(60);
@@ -42,12 +43,10 @@ impl NodeCertificate {
     }
 
     /// Loads the key, or creates it.
-    fn key(&self) -> anyhow::Result<KeyPair> {
+    fn key(&self) -> Result<KeyPair, Error> {
         let path = self.path("key");
         if let Some(pem) = read(&path)? {
-            return KeyPair::from_pem(&pem).with_context(|| {
-                format!("{} cannot be used; to join again, delete it and the node in the cluster", path.display())
-            });
+            return KeyPair::from_pem(&pem).map_err(|cause| Error::NodeKey { path, cause });
         }
         let key = KeyPair::generate()?;
         pki::write_private(&path, key.to_pem().as_bytes())?;
@@ -55,7 +54,7 @@ impl NodeCertificate {
     }
 
     /// Loads the certificate if it is for this node and these names and has not expired.
-    pub fn load(&self) -> anyhow::Result<Option<Leaf>> {
+    pub fn load(&self) -> Result<Option<Leaf>, Error> {
         let (Some(pem), key) = (read(&self.path("crt"))?, self.key()?) else { return Ok(None) };
         let Some(cert) = pki::tls::certs_from_pem(&pem).ok().and_then(|certs| certs.into_iter().next()) else {
             return Ok(None);
@@ -69,12 +68,12 @@ impl NodeCertificate {
     }
 
     /// Requests a certificate as `client` and saves it.
-    pub async fn request(&self, client: &Client) -> anyhow::Result<Leaf> {
+    pub async fn request(&self, client: &Client) -> Result<Leaf, Error> {
         let key = self.key()?;
         let pem = key.request(&self.subject(), NODES, &self.sans)?;
         let pem = issue(client, self.signer, &pem).await?;
-        let certs = pki::tls::certs_from_pem(&pem).context("the issued certificate")?;
-        let cert = certs.into_iter().next().ok_or_else(|| anyhow!("the issued certificate is empty"))?;
+        let certs = pki::tls::certs_from_pem(&pem).unwrap_or_default();
+        let cert = certs.into_iter().next().ok_or(Error::IssuedCertificate)?;
         pki::write_private(&self.path("crt"), &pem)?;
         Ok(Leaf { cert, key })
     }
@@ -85,9 +84,9 @@ impl NodeCertificate {
         self,
         client: Client,
         mut current: Leaf,
-        renewed: impl Fn(&Leaf) -> anyhow::Result<()>,
+        renewed: impl Fn(&Leaf) -> Result<(), Error>,
         shutdown: Shutdown,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), Error> {
         loop {
             if shutdown.race(tokio::time::sleep(until_renewal(&current.cert))).await.is_none() {
                 return Ok(());
@@ -101,7 +100,7 @@ impl NodeCertificate {
                 Err(error) => {
                     tracing::warn!(
                         certificate = self.file,
-                        error = format!("{error:#}"),
+                        %error,
                         "cannot renew a certificate, retrying"
                     );
                     if shutdown.race(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {
@@ -113,11 +112,11 @@ impl NodeCertificate {
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+fn read(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| path.display().to_string()),
+        Err(cause) => Err(Error::file(path, cause)),
     }
 }
 
@@ -133,7 +132,7 @@ fn until_renewal(cert: &[u8]) -> Duration {
 }
 
 /// Creates a CertificateSigningRequest and waits for its certificate. Returns it as PEM.
-async fn issue(client: &Client, signer: SignerName, request: &str) -> anyhow::Result<Vec<u8>> {
+async fn issue(client: &Client, signer: SignerName, request: &str) -> Result<Vec<u8>, Error> {
     let purpose = if signer == SignerName::KubeletServing { "server auth" } else { "client auth" };
     let wanted = CertificateSigningRequest {
         metadata: ObjectMeta { generate_name: Some("csr-".to_owned()), ..ObjectMeta::default() },
@@ -154,18 +153,14 @@ async fn issue(client: &Client, signer: SignerName, request: &str) -> anyhow::Re
     let decided = async {
         while let Some(change) = changes.next().await {
             if let Some(outcome) = change.new.and_then(|request| outcome(&request)) {
-                return outcome.map_err(|why| anyhow!(why));
+                return outcome.map_err(Error::Denied);
             }
         }
-        Err(anyhow!("the CertificateSigningRequest {name} was deleted"))
+        Err(Error::RequestDeleted(name.clone()))
     };
     let outcome = tokio::time::timeout(DECISION_LIMIT, decided).await;
     stop.trigger();
-    outcome.unwrap_or_else(|_| {
-        bail!(
-            "the CertificateSigningRequest {name} is still pending; see `kubectl get csr` and `kubectl certificate approve`"
-        )
-    })
+    outcome.unwrap_or(Err(Error::RequestPending(name)))
 }
 
 /// The certificate, or why it was refused; `None` while the request is pending.

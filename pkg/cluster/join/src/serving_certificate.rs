@@ -1,18 +1,18 @@
 //! The certificate that a node's kubelet presents. The cluster signs it only after the node has registered its
 //! addresses.
 
-use anyhow::bail;
 use client::{Client, Informers, Scope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
 use pki::{Identity, Leaf};
 
+use crate::error::Error;
 use crate::node_certificate::NodeCertificate;
 
 /// Returns an identity at once and replaces its certificate until shutdown. Until the cluster has signed the first one,
 /// it is a certificate that nobody trusts.
-pub fn keep(certificate: NodeCertificate, client: Client, shutdown: &Shutdown) -> anyhow::Result<Identity> {
+pub fn keep(certificate: NodeCertificate, client: Client, shutdown: &Shutdown) -> Result<Identity, Error> {
     let first = match certificate.load()? {
         Some(leaf) => leaf,
         None => pki::Authority::generate("coracle-not-signed-yet")?.issue_server(
@@ -41,7 +41,7 @@ pub fn keep(certificate: NodeCertificate, client: Client, shutdown: &Shutdown) -
 }
 
 /// Waits until the Node has the addresses of the certificate, then requests it.
-async fn request_first(certificate: &NodeCertificate, client: &Client, stop: &Shutdown) -> anyhow::Result<Leaf> {
+async fn request_first(certificate: &NodeCertificate, client: &Client, stop: &Shutdown) -> Result<Leaf, Error> {
     let informers = Informers::new(client.clone(), stop.clone());
     let mut changes = informers.get::<Node>(Scope::object("", &certificate.node)).subscribe();
     let own: Vec<String> = certificate.sans.ips.iter().map(ToString::to_string).collect();
@@ -51,5 +51,5 @@ async fn request_first(certificate: &NodeCertificate, client: &Client, stop: &Sh
             return certificate.request(client).await;
         }
     }
-    bail!("cannot watch this machine's Node")
+    Err(Error::NodeWatch)
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
 use futures::future::BoxFuture;
-use join_protocol::{MemberRequest, SharedKeys};
+use join::protocol::{MemberRequest, SharedKeys};
 use pki::{JoinToken, Pki};
 use storage::Storage;
 use tokio::time::{Instant, timeout};
 
 use crate::server_folder::ServerFolder;
+use crate::start_error::StartError;
 
 /// How long a new member may take to catch up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
@@ -20,7 +20,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a request for membership to the cluster.
-pub type RequestMembership = Box<dyn Fn(MemberRequest) -> BoxFuture<'static, anyhow::Result<()>> + Send + Sync>;
+pub type RequestMembership = Box<dyn Fn(MemberRequest) -> BoxFuture<'static, Result<(), join::Error>> + Send + Sync>;
 
 /// What the cluster gives a server that it admits.
 pub struct Admitted {
@@ -44,13 +44,10 @@ impl JoiningServer {
     pub async fn begin(
         folder: ServerFolder,
         token: &str,
-        request_keys: impl Future<Output = anyhow::Result<Admitted>>,
-    ) -> anyhow::Result<Self> {
+        request_keys: impl Future<Output = Result<Admitted, join::Error>>,
+    ) -> Result<Self, StartError> {
         if folder.path().exists() && !folder.is_joining() {
-            bail!(
-                "{} holds keys of another cluster; remove it to join, or give another --data-dir",
-                folder.path().display()
-            );
+            return Err(StartError::ForeignKeys(folder.path().to_owned()));
         }
         let Admitted { ca_pem, keys, request_membership } = request_keys.await?;
         let server = Self { resumed: folder.is_known_to(&ca_pem)?, folder, request_membership };
@@ -62,7 +59,7 @@ impl JoiningServer {
         Ok(server)
     }
 
-    fn write_keys(&self, ca_pem: &str, keys: &SharedKeys, token: &str) -> anyhow::Result<()> {
+    fn write_keys(&self, ca_pem: &str, keys: &SharedKeys, token: &str) -> Result<(), StartError> {
         let secret = JoinToken::parse(token)?.secret;
         self.folder.create(|folder| {
             Pki::write_shared(&folder.join("tls"), &keys.files)?;
@@ -72,7 +69,7 @@ impl JoiningServer {
     }
 
     /// Asks to become a member that others reach at `address`, and waits until the store has caught up.
-    pub async fn finish(self, storage: &Storage, address: &str) -> anyhow::Result<()> {
+    pub async fn finish(self, storage: &Storage, address: &str) -> Result<(), StartError> {
         let Err(error) = self.become_member(storage, address).await else { return Ok(()) };
         // A cluster that was in contact with this member may count on it, unless it has removed it.
         let unknown = storage.cluster_id().is_none() || storage.is_removed();
@@ -83,29 +80,29 @@ impl JoiningServer {
         Err(error)
     }
 
-    async fn become_member(&self, storage: &Storage, address: &str) -> anyhow::Result<()> {
+    async fn become_member(&self, storage: &Storage, address: &str) -> Result<(), StartError> {
         let request = MemberRequest { id: storage.node_id(), address: address.to_owned() };
         match (self.request_membership)(request.clone()).await {
             Ok(()) => tracing::info!("the cluster accepted this server; catching up"),
             // The cluster may be waiting for this very server.
             Err(error) if storage.cluster_id().is_some() => {
-                tracing::info!(error = format!("{error:#}"), "the cluster cannot confirm the membership yet");
+                tracing::info!(%error, "the cluster cannot confirm the membership yet");
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         }
         let deadline = Instant::now() + CATCH_UP_LIMIT;
         while let Err(error) = storage.ready(REPEAT_INTERVAL).await {
             if storage.is_removed() {
-                bail!("the cluster removed this server while it joined; start it again");
+                return Err(StartError::RemovedWhileJoining);
             }
             if Instant::now() >= deadline {
-                bail!("this server did not catch up with the cluster: {error}; can the other servers reach {address}?");
+                return Err(StartError::Behind { address: address.to_owned(), cause: error });
             }
             // A member that votes only waits for a leader.
             let votes = storage.members().await.iter().any(|member| member.id == storage.node_id() && member.voter);
             if !votes && let Ok(Err(error)) = timeout(REPEAT_TIMEOUT, (self.request_membership)(request.clone())).await
             {
-                tracing::info!(error = format!("{error:#}"), "the repeated request for membership failed");
+                tracing::info!(%error, "the repeated request for membership failed");
             }
         }
         Ok(self.folder.complete_join()?)

@@ -10,8 +10,10 @@ pub mod members;
 mod quorum;
 pub mod reset;
 mod server_folder;
+mod start_error;
 
 pub use joining_server::{Admitted, JoiningServer, RequestMembership};
 pub use members::{Error, Members};
-pub use quorum::{explain_removal, wait_for_others, wait_until_removed, warn_if_even};
+pub use quorum::{removal, wait_for_others, wait_until_removed, warn_if_even};
 pub use server_folder::ServerFolder;
+pub use start_error::StartError;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use component_base::clock::{Clock as _, SystemClock};
-use join_protocol::{
+use join::protocol::{
     CLOCK_SKEW_MAX, KeysRequest, Lineage, MemberRequest, SharedKeys, SharedSettings, settings, version_skew,
 };
 use pki::Pki;
@@ -122,7 +122,8 @@ pub async fn remove_with_node(storage: &Storage, name: &str) -> Result<(), Stora
 
 /// Checks that a joining server fits a cluster with these settings.
 fn check(request: &KeysRequest, own: &SharedSettings, known: &Known, now: u64) -> Result<(), String> {
-    version_skew::check_server(&request.version, component_base::version::KUBERNETES)?;
+    version_skew::check_server(&request.version, component_base::version::KUBERNETES)
+        .map_err(|error| error.to_string())?;
     let skew = now.abs_diff(request.time);
     if skew > CLOCK_SKEW_MAX {
         return Err(format!("the clocks of the two servers differ by {skew} s; set them (timedatectl set-ntp true)"));

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
 use storage::Storage;
+
+use crate::start_error::StartError;
 
 /// How long a member waits for the others before it says so again.
 const READY_LIMIT: Duration = Duration::from_secs(300);
-
-const REMOVED: &str = "this server was removed from its cluster; to join again, start it once with --server, --token and \
-                       --resync, which moves its data aside";
-const REPLACED: &str = "the cluster was reset or restored without this server, so its data is outdated; to join again, \
-                        start it once with --server, --token and --resync, which moves its data aside";
 
 /// Warns about an even number of servers, which is fine for a while only.
 pub fn warn_if_even(servers: usize) {
@@ -22,7 +18,7 @@ pub fn warn_if_even(servers: usize) {
 
 /// Waits at startup until this member knows what is committed. A member that was the leader before knows no more than
 /// others.
-pub async fn wait_for_others(storage: &Storage) -> anyhow::Result<()> {
+pub async fn wait_for_others(storage: &Storage) -> Result<(), StartError> {
     if storage.is_removed() {
         return Err(wait_until_removed(storage).await);
     }
@@ -40,16 +36,16 @@ pub async fn wait_for_others(storage: &Storage) -> anyhow::Result<()> {
 }
 
 /// Returns when this server was removed from its cluster. The others say so when it contacts them.
-pub async fn wait_until_removed(storage: &Storage) -> anyhow::Error {
+pub async fn wait_until_removed(storage: &Storage) -> StartError {
     storage.removed().await;
-    explain_removal(storage, anyhow!(REMOVED))
+    removal(storage).unwrap_or(StartError::Removed)
 }
 
-/// Replaces an error by its cause if this server is no member any more.
-pub fn explain_removal(storage: &Storage, error: anyhow::Error) -> anyhow::Error {
+/// Why this server is no member any more. It explains other errors.
+pub fn removal(storage: &Storage) -> Option<StartError> {
     match (storage.is_removed(), storage.is_replaced()) {
-        (_, true) => anyhow!(REPLACED),
-        (true, false) => anyhow!(REMOVED),
-        (false, false) => error,
+        (_, true) => Some(StartError::Replaced),
+        (true, false) => Some(StartError::Removed),
+        (false, false) => None,
     }
 }

@@ -6,22 +6,22 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
 use backup::restore::{self, Aside, RESET_FLAG, SETTINGS};
 use component_base::clock::{Clock as _, SystemClock};
-use join_protocol::{Lineage, SharedSettings, settings};
+use join::protocol::{Lineage, SharedSettings, settings};
 use raft::offline::{self, Owner};
 
 use crate::server_folder::ServerFolder;
+use crate::start_error::StartError;
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
 const LINEAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks at a normal start what an earlier reset or restore has left in the data folder. `own` are this server's
 /// settings.
-pub fn check_leftovers(data_dir: &Path, own: &SharedSettings) -> anyhow::Result<()> {
+pub fn check_leftovers(data_dir: &Path, own: &SharedSettings) -> Result<(), StartError> {
     if let Some(new) = restore::half_done(data_dir) {
-        bail!("a restore was interrupted: run it again, or remove {} to start with an empty cluster", new.display());
+        return Err(StartError::InterruptedRestore(new));
     }
     check_settings(&data_dir.join("server").join(SETTINGS), own)?;
     for folder in restore::left_over(data_dir) {
@@ -34,12 +34,12 @@ pub fn check_leftovers(data_dir: &Path, own: &SharedSettings) -> anyhow::Result<
 }
 
 /// The first start after a restore must use the settings of the snapshot's cluster.
-fn check_settings(file: &Path, own: &SharedSettings) -> anyhow::Result<()> {
+fn check_settings(file: &Path, own: &SharedSettings) -> Result<(), StartError> {
     let Ok(text) = std::fs::read(file) else { return Ok(()) };
-    let restored: SharedSettings = serde_json::from_slice(&text).with_context(|| file.display().to_string())?;
+    let restored: SharedSettings = serde_json::from_slice(&text).map_err(|cause| StartError::file(file, cause))?;
     let differing = settings::differences(&restored, own);
     if !differing.is_empty() {
-        bail!("settings differ from those of the snapshot: {}", differing.join("; "));
+        return Err(StartError::Settings(differing));
     }
     Ok(())
 }
@@ -47,15 +47,13 @@ fn check_settings(file: &Path, own: &SharedSettings) -> anyhow::Result<()> {
 /// Forgets the settings of the snapshot. Call this when the restored server has started: they may change from then on.
 pub fn forget_snapshot_settings(data_dir: &Path) {
     if let Err(error) = remove_file(&data_dir.join("server").join(SETTINGS)) {
-        tracing::warn!(error = format!("{error:#}"), "cannot remove the settings of the snapshot");
+        tracing::warn!(%error, "cannot remove the settings of the snapshot");
     }
 }
 
-fn remove_file(file: &Path) -> anyhow::Result<()> {
+fn remove_file(file: &Path) -> Result<(), StartError> {
     match std::fs::remove_file(file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| file.display().to_string())
-        }
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StartError::file(file, error)),
         _ => Ok(()),
     }
 }
@@ -74,18 +72,20 @@ pub fn describe_aside(aside: Option<&Aside>) -> String {
 pub async fn check_lineage(
     data_dir: &Path,
     resync: bool,
-    lineage: impl Future<Output = anyhow::Result<Lineage>>,
-) -> anyhow::Result<()> {
+    lineage: impl Future<Output = Result<Lineage, join::Error>>,
+) -> Result<(), StartError> {
     if !ServerFolder::of(data_dir).has_joined() {
         return Ok(());
     }
     let Some(own) = offline::owner(&data_dir.join("server/db"))? else { return Ok(()) };
     let answer = tokio::time::timeout(LINEAGE_TIMEOUT, lineage).await;
-    let cluster = match answer.unwrap_or_else(|_| Err(anyhow!("no answer in time"))) {
+    let cluster = match answer
+        .map_or_else(|_| Err("no answer in time".to_owned()), |answer| answer.map_err(|error| error.to_string()))
+    {
         Ok(cluster) => cluster,
         Err(error) => {
             tracing::info!(
-                error = format!("{error:#}"),
+                %error,
                 "cannot compare this server's data with the cluster of --server; starting with it"
             );
             return Ok(());
@@ -93,7 +93,7 @@ pub async fn check_lineage(
     };
     let Some(reason) = why_not_a_member(&own, &cluster) else { return Ok(()) };
     if !resync {
-        bail!("{reason}; start it once with --resync to move the data aside and join again");
+        return Err(StartError::ForeignData(reason));
     }
     let aside = restore::set_aside(data_dir, SystemClock.wall().as_secs())?;
     tracing::warn!(reason, "joining again{}", describe_aside(Some(&aside)));

@@ -6,8 +6,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
 use raft::offline::{owner, read};
+
+use crate::start_error::StartError;
 
 /// This file exists while a join is in progress.
 const MARK: &str = "joining";
@@ -39,7 +40,7 @@ impl ServerFolder {
     }
 
     /// Whether an interrupted join got so far that the cluster with this authority may know the server.
-    pub(crate) fn is_known_to(&self, ca_pem: &str) -> anyhow::Result<bool> {
+    pub(crate) fn is_known_to(&self, ca_pem: &str) -> Result<bool, StartError> {
         let own = std::fs::read_to_string(self.0.join("tls/server-ca.crt"));
         let same = own.is_ok_and(|own| own.trim() == ca_pem.trim());
         Ok(same && self.is_joining() && owner(&self.0.join("db"))?.is_some_and(|own| own.cluster.is_some()))
@@ -47,7 +48,7 @@ impl ServerFolder {
 
     /// Completes an interrupted join if this server already has a vote. Without that vote the cluster may have no
     /// majority to admit anyone.
-    pub async fn complete_join_of_voter(&self) -> anyhow::Result<()> {
+    pub async fn complete_join_of_voter(&self) -> Result<(), StartError> {
         let db = self.0.join("db");
         if !self.is_joining() || owner(&db)?.is_none_or(|own| own.cluster.is_none()) {
             return Ok(());
@@ -84,27 +85,26 @@ impl ServerFolder {
     }
 
     /// Removes what an interrupted join has written.
-    pub fn discard_interrupted_join(&self) -> anyhow::Result<()> {
+    pub fn discard_interrupted_join(&self) -> Result<(), StartError> {
         match self.is_joining() {
-            true => self.clear().with_context(|| self.0.display().to_string()),
+            true => self.clear().map_err(|cause| StartError::file(&self.0, cause)),
             false => Ok(()),
         }
     }
 
     /// Creates the folder of a join with the files that `fill` writes, or no folder if that fails.
-    pub(crate) fn create(&self, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    pub(crate) fn create(&self, fill: impl FnOnce(&Path) -> Result<(), StartError>) -> Result<(), StartError> {
         let draft = self.draft();
-        self.clear().with_context(|| self.0.display().to_string())?;
-        std::fs::create_dir_all(&draft).with_context(|| draft.display().to_string())?;
+        self.clear().map_err(|cause| StartError::file(&self.0, cause))?;
+        std::fs::create_dir_all(&draft).map_err(|cause| StartError::file(&draft, cause))?;
         pki::write_private(&draft.join(MARK), b"")?;
         fill(&draft)?;
-        std::fs::rename(&draft, &self.0).with_context(|| self.0.display().to_string())
+        std::fs::rename(&draft, &self.0).map_err(|cause| StartError::file(&self.0, cause))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use anyhow::bail;
     use storage::Storage;
 
     use super::*;
@@ -115,7 +115,7 @@ mod tests {
         let folder = ServerFolder::of(dir.path());
         let interrupted = |folder: &Path| {
             std::fs::write(folder.join("token"), "")?;
-            bail!("killed")
+            Err(std::io::Error::other("killed").into())
         };
         folder.create(interrupted).expect_err("interrupted");
         assert!(!folder.0.exists(), "the next start would take it for a cluster of its own");

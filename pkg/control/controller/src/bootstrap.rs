@@ -1,4 +1,5 @@
 //! Deletes expired bootstrap tokens, like upstream's token cleaner.
+//! Follows `k8s.io/kubernetes/pkg/controller/bootstrap`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
 //! Aggregated ClusterRoles, whose rules are the union of the rules of all roles they select.
+//! Follows `k8s.io/kubernetes/pkg/controller/clusterroleaggregation`.
 
 use std::sync::Arc;
 

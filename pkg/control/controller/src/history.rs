@@ -1,5 +1,5 @@
 //! Revisions of a pod template, stored as ControllerRevisions, between which DaemonSets and StatefulSets roll forward
-//! and back.
+//! and back. Follows `k8s.io/kubernetes/pkg/controller/history`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

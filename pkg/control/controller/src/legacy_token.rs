@@ -1,5 +1,6 @@
 //! Removes tokens that older versions created for every ServiceAccount, once nobody has used them for a year: first it
 //! marks them as invalid, and after another year it deletes them.
+//! Follows `k8s.io/kubernetes/pkg/controller/serviceaccount`.
 //!
 //! The API server records the last use of tokens. Without these records, no token is touched.
 

@@ -1,4 +1,5 @@
 //! Deletes a namespace's contents before the namespace itself: pods first, then everything else.
+//! Follows `k8s.io/kubernetes/pkg/controller/namespace`.
 
 mod conditions;
 

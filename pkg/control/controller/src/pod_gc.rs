@@ -1,5 +1,6 @@
 //! Removes pods that nobody else does: those of deleted nodes, those being deleted that were never scheduled or whose
 //! node is out of service, and the oldest finished ones when there are too many.
+//! Follows `k8s.io/kubernetes/pkg/controller/podgc`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

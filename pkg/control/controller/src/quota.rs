@@ -1,5 +1,5 @@
 //! Updates the status of ResourceQuotas: admission charges new objects, and this controller subtracts what was deleted
-//! or has ended.
+//! or has ended. Follows `k8s.io/kubernetes/pkg/controller/resourcequota`.
 //!
 //! The API server determines how much an object uses. Its rules are passed in as [`QuotaUsage`], so that both count
 //! alike.

@@ -1,4 +1,5 @@
 //! Creates the ConfigMap `kube-root-ca.crt` in every namespace, with which pods verify the API server.
+//! Follows `k8s.io/kubernetes/pkg/controller/certificates/rootcacertpublisher`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

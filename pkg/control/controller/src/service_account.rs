@@ -1,4 +1,5 @@
 //! Creates the ServiceAccount `default` in every namespace, for pods that name no other.
+//! Follows `k8s.io/kubernetes/pkg/controller/serviceaccount`.
 
 use std::sync::Arc;
 

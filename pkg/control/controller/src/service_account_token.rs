@@ -1,5 +1,5 @@
 //! Fills Secrets of type `kubernetes.io/service-account-token` with a token of their ServiceAccount, and deletes them
-//! with it.
+//! with it. Follows `k8s.io/kubernetes/pkg/controller/serviceaccount`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct SecretToken<'a> {
 }
 
 /// Signs a token with the cluster's key.
-pub type TokenSigner = Arc<dyn Fn(&SecretToken<'_>) -> Result<String, String> + Send + Sync>;
+pub type TokenSigner = Arc<dyn Fn(&SecretToken<'_>) -> Result<String, pki::Error> + Send + Sync>;
 
 struct Controller {
     secrets: Store<Secret>,
@@ -154,7 +154,7 @@ fn filled(
             account: account.name(),
             account_uid: uid,
         };
-        data.insert("token".into(), ByteString(sign(&said).map_err(Error::Invalid)?.into()));
+        data.insert("token".into(), ByteString(sign(&said).map_err(|error| Error::Invalid(error.to_string()))?.into()));
     }
     if secret.data.as_ref() == Some(&data) {
         return Ok(None);

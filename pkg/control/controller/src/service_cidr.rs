@@ -1,5 +1,5 @@
 //! Protects a ServiceCIDR while a Service has an address that no other range covers, and reports whether it is ready
-//! (KEP-1880).
+//! (KEP-1880). Follows `k8s.io/kubernetes/pkg/controller/servicecidrs`.
 //!
 //! Whether a range may be deleted is checked with repeated live requests, because that is rarer than a cache of all
 //! addresses would be worth.

@@ -1,4 +1,5 @@
 //! Deletes finished jobs after their `ttlSecondsAfterFinished`.
+//! Follows `k8s.io/kubernetes/pkg/controller/ttlafterfinished`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,11 +11,11 @@ use crate::Device;
 const KNOWN_MAX: usize = 500;
 
 #[derive(Debug, Default)]
-pub struct Expressions(Mutex<HashMap<String, Result<Program, String>>>);
+pub struct Expressions(Mutex<HashMap<String, Result<Program, cel::CompileError>>>);
 
 impl Expressions {
     /// The program of an expression, or why there is none.
-    pub(crate) fn get(&self, text: &str) -> Result<Program, String> {
+    pub(crate) fn get(&self, text: &str) -> Result<Program, cel::CompileError> {
         if let Some(known) = self.0.lock().get(text) {
             return known.clone();
         }

@@ -1,5 +1,5 @@
 //! Chooses devices for ResourceClaims: from the devices in ResourceSlices and those in use, it makes the allocation for
-//! one node, or finds that there is none.
+//! one node, or finds that there is none. Follows `k8s.io/dynamic-resource-allocation/structured`.
 //!
 //! The crate does not know its callers and writes nothing. A [`Plan`] holds the requests of a pod's claims and is used
 //! for one node after the other. Start reading at [`Plan::allocate`]; [`search`] picks the devices.
@@ -25,7 +25,7 @@ pub use device::Device;
 pub use expressions::Expressions;
 pub use inventory::Inventory;
 pub use names::{DeviceId, PoolId};
-pub use plan::{Failure, Plan, Steps};
+pub use plan::{Failure, Plan, PlanError, Steps};
 pub use slice::Slice;
 pub use usage::Usage;
 

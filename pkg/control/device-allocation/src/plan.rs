@@ -11,6 +11,20 @@ use k8s_openapi::api::resource::v1::{DeviceClass, DeviceToleration, ResourceClai
 use crate::capacity::read;
 use crate::expressions::Expressions;
 
+/// Why claims cannot be allocated on any node, in upstream's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    #[error("request {request}: device class {class} does not exist")]
+    UnknownClass { request: String, class: String },
+    #[error("resource claim {claim}, request {request}: unknown request type")]
+    UnknownRequestType { claim: String, request: String },
+    #[error("claim {claim}: number of requested devices {count} exceeds the claim limit of {RESULTS_MAX}")]
+    TooManyDevices { claim: String, count: usize },
+    /// A selector does not compile.
+    #[error("{0}")]
+    Selector(String),
+}
+
 /// The number of devices that a claim can have.
 pub const RESULTS_MAX: usize = 32;
 
@@ -180,25 +194,23 @@ impl Plan {
         claims: Vec<Arc<ResourceClaim>>,
         class: impl Fn(&str) -> Option<Arc<DeviceClass>>,
         expressions: &Expressions,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PlanError> {
         let (mut requests, mut number) = (Vec::new(), 0);
         for (index, claim) in claims.iter().enumerate() {
             let Some(devices) = devices(claim) else { continue };
             for request in devices.requests.iter().flatten() {
                 let mut alternatives = Vec::new();
                 for fields in fields(request) {
-                    let class = class(fields.class).ok_or_else(|| {
-                        format!("request {}: device class {} does not exist", fields.name, fields.class)
+                    let class = class(fields.class).ok_or_else(|| PlanError::UnknownClass {
+                        request: fields.name.to_string(),
+                        class: fields.class.to_owned(),
                     })?;
-                    alternatives.push(Ask::new(number, claim, fields, class, expressions)?);
+                    alternatives
+                        .push(Ask::new(number, claim, fields, class, expressions).map_err(PlanError::Selector)?);
                     number += 1;
                 }
                 if alternatives.is_empty() {
-                    return Err(format!(
-                        "resource claim {}, request {}: unknown request type",
-                        key(claim),
-                        request.name
-                    ));
+                    return Err(PlanError::UnknownRequestType { claim: key(claim), request: request.name.clone() });
                 }
                 requests.push(Request { claim: index, alternatives });
             }
@@ -209,16 +221,13 @@ impl Plan {
     }
 
     /// Returns an error if a claim needs more devices than it can have.
-    fn check_size(&self) -> Result<(), String> {
+    fn check_size(&self) -> Result<(), PlanError> {
         for (index, claim) in self.claims.iter().enumerate() {
             let least = |request: &Request| request.alternatives.iter().map(|ask| ask.count.unwrap_or(1)).min();
             let own = self.requests.iter().filter(|request| request.claim == index);
             let count = own.filter_map(least).fold(0, usize::saturating_add);
             if count > RESULTS_MAX {
-                let key = key(claim);
-                return Err(format!(
-                    "claim {key}: number of requested devices {count} exceeds the claim limit of {RESULTS_MAX}"
-                ));
+                return Err(PlanError::TooManyDevices { claim: key(claim), count });
             }
         }
         Ok(())

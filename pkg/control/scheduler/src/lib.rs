@@ -1,4 +1,4 @@
-//! Assigns waiting pods to nodes.
+//! Assigns waiting pods to nodes. Follows `k8s.io/kubernetes/pkg/scheduler`.
 //!
 //! The core is pure: [`queue`] selects the next pod, [`cluster`] is the view of nodes and pods, [`cycle`] finds a node
 //! with the help of [`framework`] plugins, and [`preemption`] makes room. [`run`] feeds them from informers and writes

@@ -1,5 +1,6 @@
 //! DefaultPreemption: if no node fits, finds one where evicting pods of lower priority makes room, with as few and as
 //! unimportant victims as possible. Pure; the loop deletes the victims.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/defaultpreemption`.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -1,5 +1,5 @@
 //! Rules that match PersistentVolumes with claims. The controller that binds them and the scheduler that chooses nodes
-//! use the same rules, and the same compact forms of the objects.
+//! use the same rules, and the same compact forms of the objects. Follows `k8s.io/component-helpers/storage/volume`.
 //!
 //! The crate does not know its callers and writes nothing. Start reading at [`find`].
 

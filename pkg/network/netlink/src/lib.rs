@@ -18,7 +18,7 @@ use tokio::task::AbortHandle;
 pub use address::Address;
 pub use error::Error;
 pub use link::{Link, Vxlan};
-pub use mac::Mac;
+pub use mac::{InvalidMac, Mac};
 pub use route::Route;
 pub use watch::{Event, Watch};
 

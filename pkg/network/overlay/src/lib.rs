@@ -75,14 +75,18 @@ impl Backend {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown backend {0:?}: use vxlan or host-gw")]
+pub struct UnknownBackend(String);
+
 impl FromStr for Backend {
-    type Err = String;
+    type Err = UnknownBackend;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         [Self::Vxlan, Self::HostGateway]
             .into_iter()
             .find(|backend| backend.as_str() == text)
-            .ok_or_else(|| format!("unknown backend {text:?}: use vxlan or host-gw"))
+            .ok_or_else(|| UnknownBackend(text.to_owned()))
     }
 }
 

@@ -10,6 +10,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Backend, VNI};
 
+/// Why a node cannot be a peer. The text follows the node's name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PeerError {
+    #[error("uses the backend {theirs:?}, this one {ours:?}; give all nodes the same --flannel-backend")]
+    Backend { theirs: String, ours: &'static str },
+    #[error("announces {0:?}, which is not an {1} address")]
+    Address(String, Family),
+    #[error("announces VXLAN data that cannot be read: {0}")]
+    VxlanData(String),
+    #[error("announces VXLAN network {0}, this one uses {VNI}")]
+    Network(u32),
+}
+
 /// Flannel's annotations: the backend, and for each family the node's address for other nodes and the backend's data.
 pub const BACKEND_TYPE: &str = "flannel.alpha.coreos.com/backend-type";
 pub const PUBLIC_IP: &str = "flannel.alpha.coreos.com/public-ip";
@@ -114,36 +127,31 @@ pub fn news(node: &Node, announcement: BTreeMap<&'static str, String>) -> BTreeM
 
 /// The peer that a Node describes for one family. `Ok(None)` while the Node has no range or no announcement; an error with the remedy
 /// if it cannot be reached.
-pub fn peer_of(node: &Node, backend: Backend, family: Family) -> Result<Option<Peer>, String> {
-    let (name, (address_key, data_key)) = (&node.metadata.name, keys(family));
+pub fn peer_of(node: &Node, backend: Backend, family: Family) -> Result<Option<Peer>, PeerError> {
+    let (address_key, data_key) = keys(family);
     let (Some(range), public) = (node.range(family), node.annotation(address_key)) else { return Ok(None) };
     let other = node.annotation(BACKEND_TYPE);
     if public.is_empty() || other.is_empty() {
         return Ok(None);
     }
     if other != backend.as_str() {
-        let ours = backend.as_str();
-        return Err(format!(
-            "node {name} uses the backend {other:?}, this one {ours:?}; give all nodes the same --flannel-backend"
-        ));
+        return Err(PeerError::Backend { theirs: other.to_owned(), ours: backend.as_str() });
     }
     let address = public.parse().ok().filter(|address| family.includes(*address));
-    let address =
-        address.ok_or_else(|| format!("node {name} announces {public:?}, which is not an {family} address"))?;
+    let address = address.ok_or_else(|| PeerError::Address(public.to_owned(), family))?;
     let mac = match backend {
         Backend::HostGateway => None,
-        Backend::Vxlan => Some(vxlan_mac(name, node.annotation(data_key))?),
+        Backend::Vxlan => Some(vxlan_mac(node.annotation(data_key))?),
     };
     Ok(Some(Peer { range, address, mac }))
 }
 
-fn vxlan_mac(name: &str, data: &str) -> Result<Mac, String> {
-    let data: VxlanData = serde_json::from_str(data)
-        .map_err(|error| format!("node {name} announces VXLAN data that cannot be read: {error}"))?;
+fn vxlan_mac(data: &str) -> Result<Mac, PeerError> {
+    let data: VxlanData = serde_json::from_str(data).map_err(|error| PeerError::VxlanData(error.to_string()))?;
     if data.vni != VNI {
-        return Err(format!("node {name} announces VXLAN network {}, this one uses {VNI}", data.vni));
+        return Err(PeerError::Network(data.vni));
     }
-    data.mac.parse().map_err(|error| format!("node {name}: {error}"))
+    data.mac.parse::<Mac>().map_err(|error| PeerError::VxlanData(error.to_string()))
 }
 
 /// The peers of the node `own` that it reaches by its `address`, and the problems of Nodes that cannot be peers. Nodes are processed by name, so that a
@@ -158,7 +166,7 @@ pub fn peers_of(nodes: &[impl AsRef<Node>], own: &Node, address: IpAddr, backend
         let name = &node.metadata.name;
         match peer_of(node, backend, family) {
             Ok(None) => {}
-            Err(problem) => problems.push(problem),
+            Err(problem) => problems.push(format!("node {name} {problem}")),
             Ok(Some(peer)) => match conflict(&peer, &peers, own.range(family), address) {
                 Some(problem) => problems.push(format!("node {name} {problem}")),
                 None => peers.push(peer),

@@ -66,8 +66,8 @@ fn a_node_is_a_peer_when_it_has_a_range_and_announced_itself() {
         (node("n", "10.42.1.0/24", &[full[0], ("backend-type", "host-gw")]), Err("same --flannel-backend")),
     ];
     for (node, expected) in cases {
-        match (peer_of(&node, Vxlan, Family::V4), expected) {
-            (Err(text), Err(part)) => assert!(text.contains(part) && text.contains("node n"), "{text}"),
+        match (peer_of(&node, Vxlan, Family::V4).map_err(|error| error.to_string()), expected) {
+            (Err(text), Err(part)) => assert!(text.contains(part), "{text}"),
             (found, expected) => assert_eq!(found, expected.map_err(str::to_owned), "{node:?}"),
         }
     }

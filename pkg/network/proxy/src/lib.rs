@@ -1,5 +1,5 @@
 //! Services on a node with nftables: cluster IPs, node ports, external and load balancer IPs are translated to
-//! endpoints by our tables, one for each address family.
+//! endpoints by our tables, one for each address family. Follows `k8s.io/kubernetes/pkg/proxy/nftables`.
 //!
 //! Rules are values: the proxy computes the rules of each Service, compares them with those in the kernel, and applies
 //! only the difference, in one atomic transaction. After a failure, or if somebody removes them, it recreates the tables.

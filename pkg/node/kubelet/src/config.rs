@@ -12,7 +12,7 @@ use kubelet_images::containerd;
 use crate::pod_network::PodNetwork;
 use crate::resolv_conf::ResolvConf;
 use crate::shutdown;
-pub use crate::thresholds::Thresholds;
+pub use crate::thresholds::{ThresholdError, Thresholds};
 
 /// The container runtime to use.
 #[derive(Clone, Debug)]

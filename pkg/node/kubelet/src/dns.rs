@@ -1,4 +1,4 @@
-//! Generates the resolv.conf and hosts files of pods.
+//! Generates the resolv.conf and hosts files of pods. Follows `k8s.io/kubernetes/pkg/kubelet/network/dns`.
 
 use cri::v1;
 use k8s_openapi::api::core::v1::Pod;

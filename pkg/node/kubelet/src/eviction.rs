@@ -1,5 +1,5 @@
 //! Evicts pods when the node runs out of memory or disk, before the kernel starts killing processes: one at a time,
-//! starting with those that exceed their requests.
+//! starting with those that exceed their requests. Follows `k8s.io/kubernetes/pkg/kubelet/eviction`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! The node agent: runs the pods that are bound to this node and reports their status to the API server.
+//! Follows `k8s.io/kubernetes/pkg/kubelet`.
 //!
 //! It uses the API server only through [`client`], and keeps working without it. Start reading at [`worker`] (one task
 //! per pod), then the two pure cores: [`actions`] (what to do) and [`status`] (what to report).

@@ -1,5 +1,5 @@
 //! Container logs in the format of CRI runtimes: lines of `<time> <stream> <tag> <text>` in `<attempt>.log`, with the
-//! older, rotated parts beside it.
+//! older, rotated parts beside it. Follows `k8s.io/kubernetes/pkg/kubelet/logs`.
 
 pub mod follow;
 pub mod parse;

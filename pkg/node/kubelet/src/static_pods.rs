@@ -1,4 +1,5 @@
 //! Static pods: they come from manifests on this machine's disk and run even without an API server.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/config`.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -8,6 +8,19 @@ use std::str::FromStr;
 use apimachinery::quantity::{Format, Quantity};
 use kubelet_base::machine::{FileSystem, file_system, meminfo};
 
+/// Why a text is not a list of thresholds.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ThresholdError {
+    #[error("{0:?}: expected SIGNAL<AMOUNT such as nodefs.available<5%")]
+    Form(String),
+    #[error("unknown signal {0:?}; use one of {names}", names = SIGNALS.map(|row| row.1).join(", "))]
+    Signal(String),
+    #[error("{part}: {why}")]
+    Amount { part: String, why: String },
+    #[error("{0} is given twice")]
+    Repeated(String),
+}
+
 /// A resource to watch, named like upstream's eviction signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
@@ -95,20 +108,17 @@ impl Default for Thresholds {
 }
 
 impl FromStr for Thresholds {
-    type Err = String;
+    type Err = ThresholdError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ThresholdError> {
         let mut all = BTreeMap::new();
         for part in text.split(',').filter(|part| !part.is_empty()) {
-            let (name, amount) = part
-                .split_once('<')
-                .ok_or_else(|| format!("{part:?}: expected SIGNAL<AMOUNT such as nodefs.available<5%"))?;
-            let names = || SIGNALS.map(|row| row.1).join(", ");
+            let (name, amount) = part.split_once('<').ok_or_else(|| ThresholdError::Form(part.to_owned()))?;
             let row = SIGNALS.iter().find(|row| row.1 == name);
-            let signal = row.ok_or_else(|| format!("unknown signal {name:?}; use one of {}", names()))?.0;
-            let amount = amount.parse().map_err(|error| format!("{part}: {error}"))?;
+            let signal = row.ok_or_else(|| ThresholdError::Signal(name.to_owned()))?.0;
+            let amount = amount.parse().map_err(|why| ThresholdError::Amount { part: part.to_owned(), why })?;
             if all.insert(signal, amount).is_some() {
-                return Err(format!("{name} is given twice"));
+                return Err(ThresholdError::Repeated(name.to_owned()));
             }
         }
         Ok(Self(all))
@@ -232,7 +242,7 @@ mod tests {
             ("nodefs.available<-1Gi", "negative"),
             ("nodefs.available<1Gb", "nodefs.available<1Gb: "),
         ] {
-            let error = wrong.parse::<Thresholds>().expect_err(wrong);
+            let error = wrong.parse::<Thresholds>().expect_err(wrong).to_string();
             assert!(error.contains(why), "{wrong}: {error}");
         }
     }

@@ -1,4 +1,5 @@
 //! User namespaces of pods with `hostUsers: false`, in which root is not root on the node.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/userns`.
 //!
 //! Each such pod has a range of 65,536 IDs of its own on the node. The range is recorded only in the pod's folder, in
 //! upstream's format, and is free again once the folder is gone.

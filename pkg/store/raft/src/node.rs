@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::caretaker::{self, Patience, take_care};
-use crate::checkpointer::{checkpoint, keep_checkpointing};
+use crate::checkpointer::keep_checkpointing;
 use crate::complete::complete;
 use crate::config::{Config, Statistics};
 use crate::core::Core;
@@ -295,8 +295,9 @@ impl Node {
     }
 
     /// Writes a checkpoint now, so that the next start has no log to replay.
-    pub async fn checkpoint(&self) -> Result<(), String> {
-        checkpoint(&self.core).await
+    #[cfg(test)]
+    pub(crate) async fn checkpoint(&self) -> Result<(), String> {
+        crate::checkpointer::checkpoint(&self.core).await
     }
 
     /// Stops the member. If it leads, another one takes over first. Everything acknowledged is already durable; the

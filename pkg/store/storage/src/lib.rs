@@ -1,4 +1,5 @@
 //! The Kubernetes storage contract on top of `mvcc` and `raft`: create, get, list, guaranteed_update, delete, watch.
+//! Follows `k8s.io/apiserver/pkg/storage`.
 //!
 //! Guarantees for callers:
 //! - A successful write is on stable storage on a majority of the servers. Every later read on the same server sees it,

@@ -1,4 +1,5 @@
 //! Permissions to approve and sign certificates: on `signers`, by name or by domain.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/certificates`.
 
 use std::sync::Arc;
 

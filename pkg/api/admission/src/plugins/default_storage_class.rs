@@ -1,4 +1,5 @@
 //! DefaultStorageClass: a claim without a class gets the default one.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/storage/storageclass/setdefault`.
 
 use std::sync::Arc;
 

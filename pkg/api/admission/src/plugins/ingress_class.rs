@@ -1,4 +1,5 @@
 //! DefaultIngressClass: an Ingress without a class gets the default one.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/network/defaultingressclass`.
 
 use std::sync::Arc;
 

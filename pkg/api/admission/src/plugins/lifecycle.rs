@@ -1,4 +1,5 @@
 //! NamespaceLifecycle: refuses new objects in missing or terminating namespaces, and the deletion of system namespaces.
+//! Follows `k8s.io/apiserver/pkg/admission/plugin/namespace/lifecycle`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! LimitRanger: the LimitRanges of a namespace set defaults for containers, and limit the resources of containers, pods
-//! and claims.
+//! and claims. Follows `k8s.io/kubernetes/plugin/pkg/admission/limitranger`.
 
 use std::sync::Arc;
 
@@ -56,12 +56,9 @@ impl Plugin for LimitRanger {
         }
         for range in self.reader.list(&self.ranges, a.namespace) {
             let errors = if is_claim(a) { check_claim(&range, object) } else { check_pod(&range, object) };
-            let why = match errors.as_slice() {
-                [] => continue,
-                [one] => one.clone(),
-                many => format!("[{}]", many.join(", ")),
-            };
-            return Err(a.forbidden(Some(object), why));
+            if !errors.is_empty() {
+                return Err(a.forbidden(Some(object), apimachinery::field::aggregate(&errors)));
+            }
         }
         Ok(())
     }

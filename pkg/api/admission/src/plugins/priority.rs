@@ -1,4 +1,5 @@
 //! Priority: a pod's priority comes from its PriorityClass, never from the client.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/priority`.
 
 use std::sync::Arc;
 

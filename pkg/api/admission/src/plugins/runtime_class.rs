@@ -1,4 +1,5 @@
 //! RuntimeClass: a pod gets the overhead and scheduling rules of its class.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/runtimeclass`.
 
 use std::sync::Arc;
 

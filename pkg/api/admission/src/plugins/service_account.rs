@@ -1,4 +1,5 @@
 //! ServiceAccount: every pod runs as an existing ServiceAccount, with a mounted token unless it opts out.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/serviceaccount`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! TaintNodesByCondition: a new node is tainted as not ready until its kubelet reports.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/nodetaint`.
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;

@@ -1,4 +1,5 @@
 //! DefaultTolerationSeconds: pods stay on an unreachable node for five minutes, unless they specify otherwise.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/defaulttolerationseconds`.
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;

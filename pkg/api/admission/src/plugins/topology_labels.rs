@@ -1,4 +1,5 @@
 //! PodTopologyLabels: copies the zone and region of the node to the pod's labels, where its containers can read them.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/podtopologylabels`.
 
 use std::sync::Arc;
 

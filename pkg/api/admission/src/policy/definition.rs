@@ -63,11 +63,11 @@ impl Scope {
     }
 
     pub fn program(&self, expression: &str, wanted: &[Type]) -> Result<Program, String> {
-        self.environment.program(expression, wanted)
+        self.environment.program(expression, wanted).map_err(|error| error.to_string())
     }
 
     pub fn message(&self, expression: &str) -> Result<Program, String> {
-        self.messages.program(expression, &[Type::String])
+        self.messages.program(expression, &[Type::String]).map_err(|error| error.to_string())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The interface to the served kinds that policies need.
 
+use apimachinery::managed::OverlayError;
 use apimachinery::{GroupResource, GroupVersionKind};
 use serde_json::Value;
 
@@ -12,5 +13,5 @@ pub trait Kinds: Send + Sync {
     /// # Errors
     ///
     /// Describes an invalid configuration in upstream's words.
-    fn overlay(&self, kind: &GroupVersionKind, object: &Value, configuration: &Value) -> Result<Value, String>;
+    fn overlay(&self, kind: &GroupVersionKind, object: &Value, configuration: &Value) -> Result<Value, OverlayError>;
 }

@@ -1,5 +1,5 @@
 //! Admission policies: expressions that check requests ([`ValidatingPolicies`]) and change objects
-//! ([`MutatingPolicies`]).
+//! ([`MutatingPolicies`]). Follows `k8s.io/apiserver/pkg/admission/plugin/policy`.
 //!
 //! A `definition` is a policy with compiled expressions. A `binding` applies it to the requests and with the parameters
 //! that it selects. `active` finds the policies for a request, and `view` provides the variables of their expressions.

@@ -98,7 +98,7 @@ impl MutatingPolicies {
                 let view =
                     View::new(a, objects, &invocation.served, &*self.0.reader).await.map_err(Problem::Refused)?;
                 let subject = view.subject(a, given(params, definition.params.is_some()), &*self.0.authorizer);
-                if index == 0 && !definition.conditions.hold(subject).map_err(Problem::Failed)? {
+                if index == 0 && !definition.conditions.hold(subject).map_err(|why| Problem::Failed(why.to_string()))? {
                     return Ok(false);
                 }
                 self.wanted(mutation, &Ground::new(&view, subject), invocation).map_err(Problem::Failed)?

@@ -119,7 +119,7 @@ fn judge(definition: &Definition<Validations>, ground: &Ground<'_>) -> Vec<Objec
         Ok(true) => {}
         Ok(false) => return Vec::new(),
         Err(_) if definition.fails_open => return Vec::new(),
-        Err(why) => return vec![Objection::new(0, why)],
+        Err(why) => return vec![Objection::new(0, why.to_string())],
     }
     let variables = ground.variables(&definition.variables);
     let mut budget = Budget::new(Budget::REQUEST_MAX);

@@ -1,5 +1,6 @@
 //! ResourceQuota: the usage of an object ([`usage`]), the usage of a namespace ([`recount`](fn@recount)), and
 //! the charge for a write ([`ResourceQuota`]). The first two are pure; a quota controller uses them too.
+//! Follows `k8s.io/apiserver/pkg/admission/plugin/resourcequota`.
 
 mod charge;
 mod extended;

@@ -1,5 +1,5 @@
 //! Admission webhooks: external servers that check and change objects, registered by MutatingWebhookConfigurations and
-//! ValidatingWebhookConfigurations.
+//! ValidatingWebhookConfigurations. Follows `k8s.io/apiserver/pkg/admission/plugin/webhook`.
 //!
 //! Start reading at [`Webhooks`], which calls them in order. `review` builds the request, `answer` parses the response,
 //! and `patch` applies the changes. [`Caller`] connects to the servers.
@@ -16,6 +16,19 @@ use serde_json::Value;
 
 pub use dispatch::Webhooks;
 
+/// Why a webhook gave no answer, in the words of upstream's client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// The address or the authorities of the `clientConfig` cannot be used.
+    #[error("{0}")]
+    ClientConfig(String),
+    #[error("Post {url:?}: {why}")]
+    Connection { url: String, why: String },
+    /// The response is an error, or cannot be read.
+    #[error("{0}")]
+    Response(String),
+}
+
 /// Connects to webhooks.
 #[async_trait]
 pub trait Caller: Send + Sync {
@@ -24,7 +37,7 @@ pub trait Caller: Send + Sync {
     /// # Errors
     ///
     /// Upstream's message for the failure, at the latest `seconds` after the call.
-    async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, String>;
+    async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, CallError>;
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ fn compile(
     match environment.compile_to(expression, wanted) {
         Ok(found) => Some(found),
         Err(why) => {
-            errors.push(Error::invalid(at, shown, why));
+            errors.push(Error::invalid(at, shown, why.to_string()));
             None
         }
     }

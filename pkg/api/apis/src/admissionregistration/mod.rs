@@ -1,4 +1,5 @@
 //! Rows of `admissionregistration.k8s.io`: policies, their bindings, and webhook configurations.
+//! Follows `k8s.io/kubernetes/pkg/apis/admissionregistration`.
 
 mod binding;
 mod expressions;

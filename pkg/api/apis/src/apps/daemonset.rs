@@ -30,6 +30,7 @@ pub const ROW: Row = Row {
         SELECTOR,
     ],
     cells,
+    cell_fields: crate::cell_fields::WORKLOAD,
     subresources: &[Subresource::STATUS],
     strategy: Functions {
         default,

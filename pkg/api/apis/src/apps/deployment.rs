@@ -24,6 +24,7 @@ pub const ROW: Row = Row {
         SELECTOR,
     ],
     cells,
+    cell_fields: crate::cell_fields::WORKLOAD,
     strategy: Functions {
         default,
         prepare_for_create: super::empty_status,

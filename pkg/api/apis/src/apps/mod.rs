@@ -1,4 +1,4 @@
-//! Rows of `apps`.
+//! Rows of `apps`. Follows `k8s.io/kubernetes/pkg/apis/apps`.
 
 mod daemonset;
 mod deployment;
@@ -34,6 +34,7 @@ const STRATEGY: Functions = Functions {
 const REPLICA_SET: Row = Row {
     short_names: &["rs"],
     columns: REPLICA_COLUMNS,
+    cell_fields: crate::cell_fields::WORKLOAD,
     cells: |o, now| replica_cells(o, now, workload::selector_cell(o.field("spec").field("selector"))),
     selectable: &[("status.replicas", replicas_text)],
     strategy: Functions {

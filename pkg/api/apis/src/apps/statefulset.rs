@@ -27,6 +27,7 @@ pub const ROW: Row = Row {
         CONTAINERS,
         IMAGES,
     ],
+    cell_fields: crate::cell_fields::WORKLOAD,
     cells: |o, now| {
         let [names, images] = container_cells(o.field("spec").field("template"));
         let number = |path: &str| o.i64_at(path).unwrap_or(0);

@@ -1,4 +1,5 @@
 //! Rows of `autoscaling`: HorizontalPodAutoscalers, stored as `v2`, served also as `v1`.
+//! Follows `k8s.io/kubernetes/pkg/apis/autoscaling`.
 
 mod convert;
 mod validate;

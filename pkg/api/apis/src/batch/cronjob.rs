@@ -29,6 +29,7 @@ pub const ROW: Row = Row {
         SELECTOR,
     ],
     cells,
+    cell_fields: crate::cell_fields::CRON_JOB,
     strategy: Functions {
         default,
         validate,

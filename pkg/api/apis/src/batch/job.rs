@@ -25,6 +25,7 @@ pub const ROW: Row = Row {
         SELECTOR,
     ],
     cells,
+    cell_fields: crate::cell_fields::WORKLOAD,
     selectable: &[("status.successful", |o| o.i64_at("status/succeeded").unwrap_or(0).to_string())],
     strategy: Functions {
         default,

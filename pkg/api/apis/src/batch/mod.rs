@@ -1,4 +1,4 @@
-//! Rows of `batch`.
+//! Rows of `batch`. Follows `k8s.io/kubernetes/pkg/apis/batch`.
 
 mod cronjob;
 mod indexes;

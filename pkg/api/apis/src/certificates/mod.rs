@@ -1,4 +1,4 @@
-//! Rows of `certificates.k8s.io`.
+//! Rows of `certificates.k8s.io`. Follows `k8s.io/kubernetes/pkg/apis/certificates`.
 
 mod bundle;
 mod pod;

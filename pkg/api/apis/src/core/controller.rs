@@ -17,6 +17,7 @@ pub const REPLICATION_CONTROLLER: Row = Row {
     short_names: &["rc"],
     categories: &["all"],
     columns: REPLICA_COLUMNS,
+    cell_fields: crate::cell_fields::WORKLOAD,
     cells: |o, now| replica_cells(o, now, labels_cell(o.field("spec").field("selector"))),
     selectable: &[("status.replicas", replicas_text)],
     subresources: &[Subresource::SCALE, Subresource::STATUS],

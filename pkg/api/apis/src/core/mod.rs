@@ -1,4 +1,4 @@
-//! Rows of the core group.
+//! Rows of the core group. Follows `k8s.io/kubernetes/pkg/apis/core`.
 
 pub mod claim;
 mod claim_update;

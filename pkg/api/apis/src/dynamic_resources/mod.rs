@@ -1,4 +1,4 @@
-//! Rows of `resource.k8s.io`: devices and their claims.
+//! Rows of `resource.k8s.io`: devices and their claims. Follows `k8s.io/kubernetes/pkg/apis/resource`.
 
 mod admin;
 mod claim;

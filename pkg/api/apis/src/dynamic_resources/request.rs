@@ -173,7 +173,7 @@ pub fn selectors(errors: &mut ErrorList, at: &Path, selectors: &[Value]) {
 
 /// The maximum cost of a selector. It returns a bool, or an attribute whose type is known only for an actual device.
 fn selector_cost(expression: &str) -> Result<u64, String> {
-    let compiled = cel::kubernetes::device().estimate(expression)?;
+    let compiled = cel::kubernetes::device().estimate(expression).map_err(|error| error.to_string())?;
     match compiled.of {
         Type::Bool | Type::Any | Type::Dyn => Ok(compiled.cost.max),
         other => Err(format!("must evaluate to bool or the unknown type, not {}", other.declared())),

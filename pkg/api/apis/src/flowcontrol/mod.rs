@@ -1,4 +1,4 @@
-//! Rows of `flowcontrol.apiserver.k8s.io`.
+//! Rows of `flowcontrol.apiserver.k8s.io`. Follows `k8s.io/kubernetes/pkg/apis/flowcontrol`.
 
 mod level;
 mod schema;

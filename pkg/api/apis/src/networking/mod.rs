@@ -1,4 +1,4 @@
-//! Rows of `networking.k8s.io` and `discovery.k8s.io`.
+//! Rows of `networking.k8s.io` and `discovery.k8s.io`. Follows `k8s.io/kubernetes/pkg/apis/networking`.
 
 mod address;
 mod endpointslice;

@@ -1,5 +1,5 @@
 //! The pod template: defaults and validation of `PodSpec` and `PodTemplateSpec`, used by pods and all kinds that create
-//! pods. Start at [`defaults`] and [`validate`].
+//! pods. Start at [`defaults`] and [`validate`]. Follows `k8s.io/kubernetes/pkg/apis/core/validation`.
 
 pub mod affinity;
 pub mod annotations;

@@ -1,4 +1,4 @@
-//! Rows of `storage.k8s.io` and `storagemigration.k8s.io`.
+//! Rows of `storage.k8s.io` and `storagemigration.k8s.io`. Follows `k8s.io/kubernetes/pkg/apis/storage`.
 
 mod attachment;
 mod class;

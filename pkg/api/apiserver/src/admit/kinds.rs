@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use admission::policy::Kinds;
+use apimachinery::managed::OverlayError;
 use apimachinery::managed::overlay;
 use apimachinery::{GroupResource, GroupVersionKind};
 use model::{Resource, Version};
@@ -24,9 +25,9 @@ impl Kinds for Served {
         self.with(kind, |resource, _| (resource.group_resource(), resource.namespaced))
     }
 
-    fn overlay(&self, kind: &GroupVersionKind, object: &Value, configuration: &Value) -> Result<Value, String> {
+    fn overlay(&self, kind: &GroupVersionKind, object: &Value, configuration: &Value) -> Result<Value, OverlayError> {
         let merged = self
             .with(kind, |resource, version| overlay(resource.strategy.types(), version.root, object, configuration));
-        merged.unwrap_or_else(|| Err(format!("no kind {:?} is served", kind.kind)))
+        merged.unwrap_or_else(|| Err(OverlayError::UnknownKind(kind.kind.clone())))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use admission::webhook::Caller as _;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{GroupVersion, Object};
-use customresources::Converter;
+use customresources::{ConversionError, Converter};
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
@@ -36,7 +36,7 @@ impl Conversion {
         let outbound = self.outbound.clone();
         runtime.spawn(async move {
             // The caller may have gone.
-            let _ = sender.send(outbound.post(&client_config, body, SECONDS).await);
+            let _ = sender.send(outbound.post(&client_config, body, SECONDS).await.map_err(|error| error.to_string()));
         });
         let wait = || answer.recv().unwrap_or_else(|_| Err("the server is shutting down".to_owned()));
         match Handle::try_current().map(|handle| handle.runtime_flavor()) {
@@ -56,15 +56,20 @@ impl Drop for Conversion {
 }
 
 impl Converter for Conversion {
-    fn convert(&self, webhook: &Value, objects: Vec<Object>, api_version: &str) -> Result<Vec<Object>, String> {
+    fn convert(
+        &self,
+        webhook: &Value,
+        objects: Vec<Object>,
+        api_version: &str,
+    ) -> Result<Vec<Object>, ConversionError> {
         let uid = uuid::Uuid::new_v4().to_string();
         let review = json!({
             "kind": "ConversionReview", "apiVersion": "apiextensions.k8s.io/v1",
             "request": { "uid": uid, "desiredAPIVersion": api_version, "objects": objects },
         });
         let client_config = webhook.get("clientConfig").cloned().unwrap_or_default();
-        let bytes = self.post(client_config, review.to_string().into_bytes())?;
-        read(&bytes, &uid)
+        let bytes = self.post(client_config, review.to_string().into_bytes()).map_err(ConversionError::Call)?;
+        read(&bytes, &uid).map_err(ConversionError::Answer)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Fetches documents that token issuers publish.
 
 use async_trait::async_trait;
-use auth::oidc::Documents;
+use auth::oidc::{Documents, FetchError};
 use http::Request;
 use http::header::{ACCEPT, USER_AGENT};
 use http_body_util::{BodyExt as _, Empty, Limited};
@@ -16,8 +16,8 @@ const TEXT_MAX: usize = 256;
 
 #[async_trait]
 impl Documents for Outbound {
-    async fn get(&self, url: &str, authorities: &str) -> Result<Vec<u8>, String> {
-        let failed = |why: String| format!("Get {url:?}: {why}");
+    async fn get(&self, url: &str, authorities: &str) -> Result<Vec<u8>, FetchError> {
+        let failed = |why: String| FetchError { url: url.to_owned(), why };
         let (place, _) = Destination::of_client_config(&json!({ "url": url })).map_err(failed)?;
         let client = self.client(&place, &Trust::Authorities(authorities.into())).map_err(failed)?;
         let request = Request::get(url)

@@ -80,7 +80,7 @@ impl Outbound {
     /// # Errors
     ///
     /// Says why the connection failed.
-    pub async fn connect(&self, place: &Destination, trust: &Trust) -> Result<BoxStream, String> {
+    pub(crate) async fn connect(&self, place: &Destination, trust: &Trust) -> Result<BoxStream, String> {
         Ok(Box::new(self.connector(place, trust, &[b"http/1.1"])?.connect().await?))
     }
 
@@ -95,7 +95,7 @@ impl Outbound {
     /// # Errors
     ///
     /// Reports an invalid `trust`.
-    pub fn client(&self, place: &Destination, trust: &Trust) -> Result<Client, String> {
+    pub(crate) fn client(&self, place: &Destination, trust: &Trust) -> Result<Client, String> {
         let key = (place.clone(), trust.clone());
         if let Some(client) = self.clients.lock().get(&key) {
             return Ok(client.clone());

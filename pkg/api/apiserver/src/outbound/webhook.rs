@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admission::webhook::Caller;
+use admission::webhook::{CallError, Caller};
 use apimachinery::meta::ObjectExt as _;
 use async_trait::async_trait;
 use base64::Engine as _;
@@ -22,46 +22,43 @@ const RETRIES: usize = 10;
 
 #[async_trait]
 impl Caller for Outbound {
-    async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, String> {
-        let (place, path) = Destination::of_client_config(client_config)?;
+    async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, CallError> {
+        let (place, path) = Destination::of_client_config(client_config).map_err(CallError::ClientConfig)?;
         let url = format!("https://{place}{path}?timeout={seconds}s");
-        let bundle = STANDARD.decode(client_config.str_at("caBundle")).map_err(|error| error.to_string())?;
+        let bundle = STANDARD
+            .decode(client_config.str_at("caBundle"))
+            .map_err(|error| CallError::ClientConfig(error.to_string()))?;
         let trust = Trust::Authorities(bundle);
         let asked = self.ask(&place, &trust, &url, body.into());
         let answer = tokio::time::timeout(Duration::from_secs(seconds), asked).await;
-        match answer.unwrap_or_else(|_| Err(Failure::Connection("context deadline exceeded".to_owned()))) {
-            Ok(bytes) => Ok(bytes.into()),
-            Err(Failure::Connection(why)) => Err(format!("Post {url:?}: {why}")),
-            Err(Failure::Answer(why)) => Err(why),
-        }
+        let late = |_| CallError::Connection { url: url.clone(), why: "context deadline exceeded".to_owned() };
+        answer.map_err(late)?.map(Vec::from)
     }
 }
 
-enum Failure {
-    Connection(String),
-    Answer(String),
-}
-
 impl Outbound {
-    async fn ask(&self, place: &Destination, trust: &Trust, url: &str, body: Bytes) -> Result<Bytes, Failure> {
-        let client = self.client(place, trust).map_err(Failure::Answer)?;
+    async fn ask(&self, place: &Destination, trust: &Trust, url: &str, body: Bytes) -> Result<Bytes, CallError> {
+        let client = self.client(place, trust).map_err(CallError::ClientConfig)?;
         for _ in 0..RETRIES {
             let request = Request::post(url)
                 .header(ACCEPT, "application/json, */*")
                 .header(CONTENT_TYPE, "application/json")
                 .header(USER_AGENT, "kube-apiserver-admission")
                 .body(Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync())
-                .map_err(|error| Failure::Answer(error.to_string()))?;
-            let response = client.request(request).await.map_err(|error| Failure::Connection(go_text(&error)))?;
+                .map_err(|error| CallError::Response(error.to_string()))?;
+            let response = client
+                .request(request)
+                .await
+                .map_err(|error| CallError::Connection { url: url.to_owned(), why: go_text(&error) })?;
             let (parts, body) = response.into_parts();
             let body = Limited::new(body, ANSWER_MAX).collect().await;
-            let body = body.map_err(|error| Failure::Answer(error.to_string()))?.to_bytes();
+            let body = body.map_err(|error| CallError::Response(error.to_string()))?.to_bytes();
             match wait(parts.status, &parts.headers) {
                 Some(seconds) => tokio::time::sleep(Duration::from_secs(seconds)).await,
-                None => return read(parts.status, &parts.headers, body).map_err(Failure::Answer),
+                None => return read(parts.status, &parts.headers, body).map_err(CallError::Response),
             }
         }
-        Err(Failure::Answer("the server kept asking for a later retry".to_owned()))
+        Err(CallError::Response("the server kept asking for a later retry".to_owned()))
     }
 }
 

@@ -194,7 +194,7 @@ pub fn settle(
     validation: FieldValidation,
 ) -> Result<Vec<String>, Misfit> {
     keep_reset(object);
-    let unknown = expected.conform(object).map_err(Misfit::Type)?;
+    let unknown = expected.conform(object).map_err(|error| Misfit::Type(error.0))?;
     if unknown.is_empty() && repeated.is_empty() {
         return Ok(Vec::new());
     }

@@ -1,6 +1,7 @@
 //! The expected kind of a request's body.
 
 use apimachinery::GroupVersionKind;
+use apimachinery::decode::TypeError;
 use registry::Found;
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ pub struct Expected<'a> {
 impl Expected<'_> {
     /// Brings an object into canonical form. Returns the paths of unknown fields, which are removed, or an error if the
     /// object does not fit the kind.
-    pub fn conform(&self, object: &mut Value) -> Result<Vec<String>, String> {
+    pub fn conform(&self, object: &mut Value) -> Result<Vec<String>, TypeError> {
         match self.found {
             Some(found) => found.resource.strategy.conform(found.version, object),
             None => schema::conform(&self.kind, object),

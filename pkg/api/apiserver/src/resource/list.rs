@@ -46,6 +46,10 @@ pub fn answer(
         let messages: ApiResult<Vec<Bytes>> = page.items.iter().map(|item| render::message(found, item)).collect();
         return splice::protobuf(context.headers(), &head, messages?);
     }
+    if render::is_partial_message(found, media) && media.form == Form::PartialList {
+        let messages: ApiResult<_> = page.items.iter().map(|item| render::partial_message(item.body())).collect();
+        return splice::protobuf(context.headers(), &partial_head(&head, media), messages?);
+    }
     let items: ApiResult<Vec<Value>> =
         page.items.iter().map(|stored| needed_tree(found, stored.body(), media)).collect();
     shaped(context, found, head, items?, media)

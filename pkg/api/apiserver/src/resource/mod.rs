@@ -1,4 +1,4 @@
-//! Handles requests for resources.
+//! Handles requests for resources. Follows `k8s.io/apiserver/pkg/endpoints/handlers`.
 
 mod components;
 mod decode;
@@ -11,7 +11,6 @@ mod pace;
 mod patch;
 mod render;
 mod reviews;
-mod skim;
 mod splice;
 mod subresource;
 mod table;

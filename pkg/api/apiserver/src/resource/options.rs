@@ -138,7 +138,7 @@ pub async fn delete(context: &Context<'_>, body: RequestBody) -> ApiResult<(Dele
         let kind = GroupVersionKind::new("", "v1", "DeleteOptions");
         let mut tree = decode::bare_tree(context, &kind, &bytes)?.object;
         // Also removes defaults that protobuf writes for unset fields.
-        schema::conform(&kind, &mut tree).map_err(ApiError::bad_request)?;
+        schema::conform(&kind, &mut tree).map_err(|error| ApiError::bad_request(error.0))?;
         // With a body, upstream ignores the query. A client that sends `dryRun` does not want the object deleted, so it
         // applies here in any case.
         let asked = dry_runs(context);

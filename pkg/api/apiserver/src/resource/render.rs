@@ -4,6 +4,7 @@
 //! limit for all objects. Generated structs would be a second form of every kind; objects stored as protobuf would have
 //! to be decoded for every selector and patch.
 
+use apimachinery::compact::Cursor;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupVersion};
 use bytes::Bytes;
@@ -11,8 +12,6 @@ use http::StatusCode;
 use registry::{Found, StoredObject};
 use schema::Type;
 use schema::protobuf::{self, Envelope};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::table;
@@ -132,26 +131,45 @@ pub fn go_type(found: Found<'_>, suffix: &str) -> String {
     format!("*{}.{}{suffix}", go_package(found.resource.group), found.resource.kind)
 }
 
+/// The error for stored bytes that are not compact JSON.
+pub fn malformed() -> ApiError {
+    ApiError::internal("a stored object is not JSON")
+}
+
+/// A cursor before the metadata of a stored object, which always has some.
+fn at_metadata(body: &[u8]) -> ApiResult<Cursor<'_>> {
+    let mut cursor = Cursor::new(body);
+    cursor.find("metadata").ok_or_else(malformed)?;
+    Ok(cursor)
+}
+
 /// Like [`partial`] for a stored object, without parsing it.
 pub fn cut(body: &[u8], version: MetaVersion) -> ApiResult<Vec<u8>> {
-    #[derive(Deserialize)]
-    struct Stored<'a> {
-        #[serde(borrow)]
-        metadata: Option<&'a RawValue>,
-    }
-    let stored: Stored<'_> = serde_json::from_slice(body).map_err(ApiError::internal)?;
-    let metadata = stored.metadata.map_or("{}", RawValue::get);
+    let metadata = at_metadata(body)?.skip().ok_or_else(malformed)?;
     let mut whole = Vec::with_capacity(metadata.len() + 96);
     put_partial(metadata, version, &mut whole);
     Ok(whole)
 }
 
+/// The same as a protobuf message.
+pub fn partial_message(body: &[u8]) -> ApiResult<Bytes> {
+    protobuf::partial_object_metadata(&mut at_metadata(body)?).map(Bytes::from).ok_or_else(malformed)
+}
+
+/// Returns true if the response is protobuf, and can be made of the stored metadata.
+pub fn is_partial_message(found: Found<'_>, media: Media) -> bool {
+    found.is_stored_form()
+        && media.format == Format::Protobuf
+        && matches!(media.form, Form::Partial | Form::PartialList)
+}
+
 /// Appends a PartialObjectMetadata with this JSON as its metadata.
-pub fn put_partial(metadata: &str, version: MetaVersion, out: &mut Vec<u8>) {
-    let version = version.api_version();
-    for piece in [r#"{"apiVersion":""#, version, r#"","kind":"PartialObjectMetadata","metadata":"#, metadata, "}"] {
+pub fn put_partial(metadata: &[u8], version: MetaVersion, out: &mut Vec<u8>) {
+    for piece in [r#"{"apiVersion":""#, version.api_version(), r#"","kind":"PartialObjectMetadata","metadata":"#] {
         out.extend_from_slice(piece.as_bytes());
     }
+    out.extend_from_slice(metadata);
+    out.push(b'}');
 }
 
 /// A stored object as a tree in the requested version; only its metadata if the client wants no more.
@@ -185,10 +203,30 @@ mod tests {
             "apiVersion": "v1", "data": { "metadata": "\"}" }, "kind": "ConfigMap",
             "metadata": { "name": "a\u{7}\"", "labels": { "x": "y" }, "managedFields": [{ "fieldsV1": { "f:data": {} } }] },
         });
-        for (object, version) in [(object, MetaVersion::V1), (json!({ "kind": "X" }), MetaVersion::V1Beta1)] {
+        for (object, version) in [(object, MetaVersion::V1), (json!({ "metadata": {} }), MetaVersion::V1Beta1)] {
             let cut = cut(object.to_string().as_bytes(), version).unwrap();
             assert_eq!(String::from_utf8(cut).unwrap(), partial(&object, version).to_string());
         }
         assert!(cut(b"{", MetaVersion::V1).is_err());
+    }
+
+    #[test]
+    fn metadata_as_protobuf_decodes_to_the_stored_metadata() {
+        let owners = json!([
+            { "fieldsV1": { "f:data": { "k:{\"a\":1}": {} } }, "manager": "m", "time": "2020-01-02T03:04:05Z" },
+            { "manager": "n" },
+        ]);
+        let metadata = json!({
+            "creationTimestamp": "2020-01-02T03:04:05Z", "finalizers": ["a", "b"], "generation": 3,
+            "labels": { "x": "é\"" }, "managedFields": owners, "name": "a",
+            "ownerReferences": [{ "apiVersion": "v1", "controller": true, "kind": "K", "name": "o", "uid": "u" }],
+        });
+        let object = json!({ "data": { "metadata": "{}" }, "metadata": metadata, "spec": {} });
+        let envelope = Envelope { api_version: "meta.k8s.io/v1", kind: "PartialObjectMetadata" };
+        let kind = GroupVersion::parse(envelope.api_version).with_kind(envelope.kind);
+        let direct = envelope.around(&partial_message(object.to_string().as_bytes()).unwrap());
+        let by_tree = protobuf::encode(&partial(&object, MetaVersion::V1)).unwrap();
+        assert_eq!(direct.len(), by_tree.len());
+        assert_eq!(protobuf::decode(&direct, &kind), protobuf::decode(&by_tree, &kind));
     }
 }

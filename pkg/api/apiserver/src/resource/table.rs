@@ -1,13 +1,13 @@
 //! Tables, which `kubectl get` prints.
 
+use apimachinery::compact::{Cursor, Projection};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, field};
 use model::Column;
 use registry::{Found, StoredObject};
 use serde_json::{Map, Value, json};
 
-use super::render::{partial, put_partial, type_of};
-use super::skim::skim;
+use super::render::{malformed, partial, put_partial};
 use super::splice;
 use crate::http::negotiate::MetaVersion;
 use crate::state::Context;
@@ -72,22 +72,35 @@ pub fn head(found: Found<'_>, options: Options, list: &Value) -> Value {
 
 /// The row of an object in its stored version, as JSON. The object's part is copied from the stored bytes.
 pub fn stored_row(found: Found<'_>, options: Options, body: &[u8], now: i64) -> ApiResult<Vec<u8>> {
-    // The columns of a custom resource may name any field.
-    let skimmed = skim(body, type_of(found).is_none()).map_err(ApiError::internal)?;
-    let mut row = Vec::with_capacity(skimmed.metadata.len() + 512);
+    let (tree, metadata) = read(body, found.resource.strategy.cell_fields()).ok_or_else(malformed)?;
+    let mut row = Vec::with_capacity(metadata.len() + 512);
     row.extend_from_slice(br#"{"cells":"#);
-    let cells = found.resource.strategy.cells(found.version, &skimmed.tree, now);
+    let cells = found.resource.strategy.cells(found.version, &tree, now);
     serde_json::to_writer(&mut row, &cells).map_err(ApiError::internal)?;
     if options.rows != Rows::None {
         row.extend_from_slice(br#","object":"#);
     }
     match options.rows {
         Rows::None => {}
-        Rows::Metadata => put_partial(skimmed.metadata, options.version, &mut row),
+        Rows::Metadata => put_partial(metadata, options.version, &mut row),
         Rows::Object => row.extend_from_slice(body),
     }
     row.push(b'}');
     Ok(row)
+}
+
+/// The needed parts of a stored object as a tree, and the text of its metadata.
+fn read(body: &[u8], needed: Projection) -> Option<(Value, &[u8])> {
+    let (mut fields, mut metadata) = (Map::new(), &b"{}"[..]);
+    Cursor::new(body).fields(|cursor, name| {
+        let rest = cursor.rest();
+        cursor.project_field(needed, name, &mut fields)?;
+        if name == b"metadata" {
+            metadata = &rest[..rest.len() - cursor.rest().len()];
+        }
+        Some(())
+    })?;
+    Some((fields.into(), metadata))
 }
 
 /// The table of one object in its stored version, as JSON.

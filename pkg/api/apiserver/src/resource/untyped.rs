@@ -1,6 +1,7 @@
 //! Removes `apiVersion` and `kind` from the items of built-in lists, as upstream does. Typed clients compare such items
 //! with objects that have neither.
 
+use apimachinery::compact::Cursor;
 use serde_json::Value;
 
 pub fn tree(mut item: Value) -> Value {
@@ -16,39 +17,19 @@ pub fn tree(mut item: Value) -> Value {
 pub fn put(stored: &[u8], out: &mut Vec<u8>) {
     out.push(b'{');
     let mut rest = stored.get(1..).unwrap_or_default();
-    while let Some(length) = field_length(rest) {
-        let (field, after) = rest.split_at(length);
-        let is_kind = field.starts_with(b"\"kind\":");
-        if !is_kind && !field.starts_with(b"\"apiVersion\":") {
-            out.extend_from_slice(field);
+    loop {
+        let mut cursor = Cursor::new(rest);
+        // The last field, which has no comma, is never one of the two.
+        let Some(name) = cursor.name().filter(|_| cursor.skip().is_some() && cursor.take(b',')) else { break };
+        if name != b"kind" && name != b"apiVersion" {
+            out.extend_from_slice(&rest[..rest.len() - cursor.rest().len()]);
         }
-        rest = after;
-        if is_kind {
+        rest = cursor.rest();
+        if name == b"kind" {
             break;
         }
     }
     out.extend_from_slice(rest);
-}
-
-/// The length of the first field with the comma after it; `None` for the last one, which is never one of the two.
-fn field_length(fields: &[u8]) -> Option<usize> {
-    let (mut at, mut depth) = (0, 0_u32);
-    loop {
-        match *fields.get(at)? {
-            b'"' => loop {
-                at += 1 + memchr::memchr2(b'"', b'\\', fields.get(at + 1..)?)?;
-                if fields[at] == b'"' {
-                    break;
-                }
-                at += 1;
-            },
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth = depth.checked_sub(1)?,
-            b',' if depth == 0 => return Some(at + 1),
-            _ => {}
-        }
-        at += 1;
-    }
 }
 
 #[cfg(test)]

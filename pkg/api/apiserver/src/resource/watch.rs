@@ -194,6 +194,9 @@ impl Encoder {
         } else if render::is_message(self.media) {
             let envelope = Envelope { api_version: &self.api_version, kind: found.resource.kind };
             WatchFrame { event: kind.as_str(), envelope }.put(&render::message(found, object)?, out);
+        } else if render::is_partial_message(found, self.media) {
+            let envelope = Envelope { api_version: self.media.version.api_version(), kind: "PartialObjectMetadata" };
+            WatchFrame { event: kind.as_str(), envelope }.put(&render::partial_message(object.body())?, out);
         } else {
             let tree = self.shaped(found, needed_tree(found, object.body(), self.media)?);
             self.put_tree(kind, &tree, out);

@@ -1,4 +1,10 @@
 //! Rewrites links in HTML pages. Parses only tags and leaves everything else unchanged.
+//! Follows `k8s.io/apimachinery/pkg/util/proxy`.
+
+use std::ops::Range;
+
+use html5gum::emitters::callback::{CallbackEmitter, CallbackEvent};
+use html5gum::{Span, Tokenizer};
 
 /// Attributes that contain URLs, from upstream's proxy.
 const LINKS: &[(&str, &[&str])] = &[
@@ -29,119 +35,40 @@ const LINKS: &[(&str, &[&str])] = &[
     ("video", &["poster", "src"]),
 ];
 
-/// Elements with raw text content.
-const TEXTS: [&str; 8] = ["iframe", "noembed", "noframes", "script", "style", "textarea", "title", "xmp"];
-
-/// Replaces each link for which `change` returns a new value.
+/// Replaces each link for which `change` returns a new value. Links are passed as they are written, with their entities.
 pub fn rewrite(page: &str, change: impl Fn(&str) -> Option<String>) -> String {
     let mut out = String::with_capacity(page.len() + page.len() / 16);
-    let mut reader = Reader { page, at: 0 };
     let mut copied = 0;
-    while let Some(name) = reader.tag() {
-        let links = LINKS.iter().find(|(tag, _)| *tag == name).map_or(&[][..], |(_, links)| links);
-        while let Some((attribute, start, end)) = reader.attribute() {
-            if !links.contains(&&*attribute) {
-                continue;
-            }
-            if let Some(new) = change(&page[start..end]) {
-                out.push_str(&page[copied..start]);
-                out.push_str(&new);
-                copied = end;
-            }
-        }
-        if TEXTS.contains(&&*name) {
-            reader.skip_text(&name);
+    for link in links(page) {
+        let (Some(before), Some(old)) = (page.get(copied..link.start), page.get(link.clone())) else { continue };
+        if let Some(new) = change(old) {
+            out.push_str(before);
+            out.push_str(&new);
+            copied = link.end;
         }
     }
     out.push_str(&page[copied..]);
     out
 }
 
-struct Reader<'a> {
-    page: &'a str,
-    at: usize,
-}
-
-impl Reader<'_> {
-    fn byte(&self) -> Option<u8> {
-        self.page.as_bytes().get(self.at).copied()
-    }
-
-    /// Advances to the first byte that matches `wanted`, or to the end.
-    fn skip_to(&mut self, wanted: impl Fn(u8) -> bool) {
-        let rest = &self.page.as_bytes()[self.at..];
-        self.at += rest.iter().position(|byte| wanted(*byte)).unwrap_or(rest.len());
-    }
-
-    fn word(&mut self, ends: impl Fn(u8) -> bool) -> String {
-        let start = self.at;
-        self.skip_to(ends);
-        self.page[start..self.at].to_ascii_lowercase()
-    }
-
-    /// Advances into the next start tag and returns its name.
-    fn tag(&mut self) -> Option<String> {
-        loop {
-            self.skip_to(|byte| byte == b'<');
-            let rest = &self.page[self.at..];
-            if rest.is_empty() {
-                return None;
+/// The positions of the values of all attributes in [`LINKS`].
+fn links(page: &str) -> impl Iterator<Item = Range<usize>> {
+    let (mut wanted, mut is_link): (&[&str], bool) = (&[], false);
+    let mut emitter = CallbackEmitter::new(move |event: CallbackEvent<'_>, span: Span<usize>| {
+        match event {
+            CallbackEvent::OpenStartTag { name } => {
+                wanted = LINKS.iter().find(|(tag, _)| tag.as_bytes() == name).map_or(&[], |(_, names)| names);
             }
-            if rest.starts_with("<!--") {
-                self.at += rest.find("-->").map_or(rest.len(), |end| end + 3);
-                continue;
-            }
-            self.at += 1;
-            if self.byte().is_some_and(|byte| byte.is_ascii_alphabetic()) {
-                return Some(self.word(|byte| byte.is_ascii_whitespace() || matches!(byte, b'/' | b'>')));
-            }
+            CallbackEvent::AttributeName { name } => is_link = wanted.iter().any(|link| link.as_bytes() == name),
+            CallbackEvent::AttributeValue { .. } if is_link => return Some(span.start..span.end),
+            CallbackEvent::CloseStartTag { .. } => wanted = &[],
+            _ => {}
         }
-    }
-
-    /// The next attribute with a value: its name, and the start and end of the value.
-    fn attribute(&mut self) -> Option<(String, usize, usize)> {
-        loop {
-            self.skip_to(|byte| !byte.is_ascii_whitespace() && byte != b'/');
-            if self.byte().is_none_or(|byte| byte == b'>') {
-                return None;
-            }
-            let start = self.at;
-            // A name may begin with `=`.
-            self.at += self.page[start..].chars().next().map_or(0, char::len_utf8);
-            self.skip_to(|byte| byte.is_ascii_whitespace() || matches!(byte, b'/' | b'>' | b'='));
-            let name = self.page[start..self.at].to_ascii_lowercase();
-            self.skip_to(|byte| !byte.is_ascii_whitespace());
-            if self.byte() != Some(b'=') {
-                continue;
-            }
-            self.at += 1;
-            self.skip_to(|byte| !byte.is_ascii_whitespace());
-            let Some(quote) = self.byte().filter(|byte| matches!(byte, b'"' | b'\'')) else {
-                let start = self.at;
-                self.skip_to(|byte| byte.is_ascii_whitespace() || byte == b'>');
-                return Some((name, start, self.at));
-            };
-            self.at += 1;
-            let start = self.at;
-            self.skip_to(|byte| byte == quote);
-            let end = self.at;
-            self.at = self.page.len().min(end + 1);
-            return Some((name, start, end));
-        }
-    }
-
-    /// Advances to the end tag of an element with raw text.
-    fn skip_text(&mut self, name: &str) {
-        loop {
-            self.skip_to(|byte| byte == b'<');
-            let rest = &self.page.as_bytes()[self.at..];
-            let ends = rest.get(2..2 + name.len()).is_some_and(|end| end.eq_ignore_ascii_case(name.as_bytes()));
-            if rest.is_empty() || (rest[1..].starts_with(b"/") && ends) {
-                return;
-            }
-            self.at += 1;
-        }
-    }
+        None
+    });
+    // Scripts and styles are text, not tags.
+    emitter.naively_switch_states(true);
+    Tokenizer::new_with_emitter(page, emitter).flatten()
 }
 
 #[cfg(test)]
@@ -169,7 +96,8 @@ mod tests {
                 r#"<div href="/x"> 1 < 2 <a title=">" href="/proxy/é?a=/b">"#,
             ),
             (r#"<a é href="/x" é="/y">"#, r#"<a é href="/proxy/x" é="/y">"#),
-            (r#"<a href="/x"#, r#"<a href="/proxy/x"#),
+            (r#"<a href="/x?a&amp;b&lt;">"#, r#"<a href="/proxy/x?a&amp;b&lt;">"#),
+            ("\r\n<a\r\nhref=/x>\r\n", "\r\n<a\r\nhref=/proxy/x>\r\n"),
             ("<", "<"),
             ("<a", "<a"),
             ("<script><", "<script><"),

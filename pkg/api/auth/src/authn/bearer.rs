@@ -13,6 +13,26 @@ use pki::CertificateDer;
 
 use super::{Authenticator, unauthorized};
 
+/// Why a token of a known kind is refused, in upstream's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// It is malformed, forged, expired or revoked, or its claims break a rule.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("token audiences [{}] is invalid for the target audiences [{}]", quoted(.meant), quoted(.wanted))]
+    Audience { meant: Vec<String>, wanted: Vec<String> },
+    /// Its issuer has not been reached yet.
+    #[error("oidc: authenticator not initialized")]
+    NoKeys,
+    /// No known key of its issuer has signed it.
+    #[error("oidc: verify token: failed to verify signature: failed to verify id token signature")]
+    UnknownKey,
+}
+
+fn quoted(texts: &[String]) -> String {
+    texts.iter().map(|text| format!("{text:?}")).collect::<Vec<_>>().join(" ")
+}
+
 /// A valid token: its user, and the requested audiences that it is meant for.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VerifiedToken {
@@ -25,7 +45,7 @@ pub struct VerifiedToken {
 #[async_trait]
 pub trait TokenAuthenticator: Send + Sync {
     /// The token must be meant for one of `audiences`; empty means the API server itself.
-    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String>;
+    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError>;
 
     /// Tries to obtain what was missing to accept a refused token, such as a new key of its issuer. Returns true if a
     /// second attempt may succeed.
@@ -45,7 +65,7 @@ const PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 impl BearerToken {
     /// Asks all readers, as TokenReview does.
-    pub fn review(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String> {
+    pub fn review(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
         let mut failure = None;
         for reader in &self.0 {
             match reader.authenticate_token(token, audiences) {
@@ -58,7 +78,11 @@ impl BearerToken {
     }
 
     /// Like [`Self::review`], with a second attempt if a reader could learn something about a refused token.
-    pub async fn review_and_learn(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String> {
+    pub async fn review_and_learn(
+        &self,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<Option<VerifiedToken>, TokenError> {
         let found = self.review(token, audiences);
         if found.is_err() && self.learn(token).await { self.review(token, audiences) } else { found }
     }

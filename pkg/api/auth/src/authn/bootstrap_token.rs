@@ -8,7 +8,7 @@ use apimachinery::UserInfo;
 use component_base::clock::Clock;
 use ring::digest::{SHA256, digest};
 
-use super::bearer::{TokenAuthenticator, VerifiedToken};
+use super::bearer::{TokenAuthenticator, TokenError, VerifiedToken};
 
 /// The type of the Secrets that hold tokens.
 pub const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
@@ -71,7 +71,7 @@ fn is_group(name: &str) -> bool {
 }
 
 impl TokenAuthenticator for BootstrapTokens {
-    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String> {
+    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
         let Some((id, secret)) = pki::split_bootstrap(token) else { return Ok(None) };
         let Some(data) = self.lister.bootstrap_token(id) else { return Ok(None) };
         let field = |name: &str| data.get(name).map_or("", String::as_str);

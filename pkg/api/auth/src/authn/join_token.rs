@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use apimachinery::UserInfo;
 
-use super::bearer::{TokenAuthenticator, VerifiedToken};
+use super::bearer::{TokenAuthenticator, TokenError, VerifiedToken};
 use super::bootstrap_token::BootstrapLister;
 
 /// The Secret in `kube-system` that holds the hashes: hex SHA-256 under [`SERVER`] and [`AGENT`].
@@ -28,7 +28,7 @@ pub fn hash(token: &str) -> String {
 pub struct JoinTokens(pub Arc<dyn BootstrapLister>);
 
 impl TokenAuthenticator for JoinTokens {
-    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String> {
+    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
         let Some(known) = self.0.join_tokens() else { return Ok(None) };
         // The duration of the comparison reveals nothing about a token of which only the hash is compared.
         let given = hash(token);

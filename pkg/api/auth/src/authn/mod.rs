@@ -12,7 +12,7 @@ use apimachinery::{ApiError, UserInfo};
 use http::request::Parts;
 use pki::CertificateDer;
 
-pub use bearer::{BearerToken, TokenAuthenticator, VerifiedToken, bearer_of};
+pub use bearer::{BearerToken, TokenAuthenticator, TokenError, VerifiedToken, bearer_of};
 pub use bootstrap_token::{BootstrapLister, BootstrapTokens};
 pub use join_token::JoinTokens;
 pub use static_token::StaticTokens;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use apimachinery::UserInfo;
 use ring::digest::{SHA256, digest};
 
-use super::bearer::{TokenAuthenticator, VerifiedToken};
+use super::bearer::{TokenAuthenticator, TokenError, VerifiedToken};
 
 /// Maps tokens to users. Tokens are stored and compared as digests, so that the duration of a comparison reveals
 /// nothing.
@@ -29,7 +29,7 @@ fn hash(token: &str) -> [u8; 32] {
 }
 
 impl TokenAuthenticator for StaticTokens {
-    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String> {
+    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
         let wanted = hash(token);
         let found = self.entries.iter().find(|(known, _)| *known == wanted);
         Ok(found.map(|(_, user)| VerifiedToken { user: user.clone(), audiences: audiences.to_vec() }))

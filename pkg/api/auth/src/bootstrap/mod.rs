@@ -1,4 +1,5 @@
 //! The roles and bindings of every new cluster: upstream's bootstrap policy as data tables.
+//! Follows `k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac/bootstrappolicy`.
 //!
 //! `cluster_roles` and its siblings build the objects. At startup, the API server creates missing ones and updates
 //! those with the annotation `rbac.authorization.kubernetes.io/autoupdate: "true"`.

@@ -1,5 +1,5 @@
 //! Permissions of kubelets: read what the node's own pods need, and write about the node itself. Start reading at
-//! [`NodeAuthorizer`].
+//! [`NodeAuthorizer`]. Follows `k8s.io/kubernetes/plugin/pkg/auth/authorizer/node`.
 
 mod authorizer;
 mod graph;

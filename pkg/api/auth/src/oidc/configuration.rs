@@ -7,6 +7,7 @@ use apimachinery::{text, yaml_keys};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::error::ConfigurationError;
 use super::shape;
 
 const GROUP: &str = "apiserver.config.k8s.io";
@@ -107,27 +108,29 @@ impl Configuration {
     /// # Errors
     ///
     /// Reports syntax errors in upstream's words. [`super::Checked`] validates the contents.
-    pub fn read(bytes: &[u8]) -> Result<Self, String> {
+    pub fn read(bytes: &[u8]) -> Result<Self, ConfigurationError> {
         if bytes.is_empty() {
-            return Err("empty config data".to_owned());
+            return Err(ConfigurationError::Empty);
         }
         let decoded = decode(bytes, ContentType::Yaml).map_err(|error| {
             let message = error.message();
-            message.strip_prefix("error converting YAML to JSON: ").unwrap_or(message).to_owned()
+            ConfigurationError::Decoding(
+                message.strip_prefix("error converting YAML to JSON: ").unwrap_or(message).to_owned(),
+            )
         })?;
         let mut tree = decoded.object;
-        let version = version_of(&tree)?;
+        let version = version_of(&tree).map_err(ConfigurationError::Decoding)?;
         let mut faults = Vec::new();
         if !decoded.duplicates.is_empty() {
             let text = text::read(bytes).unwrap_or_default();
             faults.push(format!("yaml: unmarshal errors:\n  {}", yaml_keys::repeated(&text).join("\n  ")));
         }
-        faults.extend(shape::unknown_fields(&tree, version)?);
+        faults.extend(shape::unknown_fields(&tree, version).map_err(ConfigurationError::Decoding)?);
         if !faults.is_empty() {
-            return Err(format!("strict decoding error: {}", faults.join(", ")));
+            return Err(ConfigurationError::Strict(faults));
         }
         drop_nulls(&mut tree);
-        serde_json::from_value(tree).map_err(|error| error.to_string())
+        serde_json::from_value(tree).map_err(|error| ConfigurationError::Decoding(error.to_string()))
     }
 }
 

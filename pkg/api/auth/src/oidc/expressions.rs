@@ -70,7 +70,7 @@ impl Expression {
         if is_rule && of != Type::Bool {
             return Err("must evaluate to bool".to_owned());
         }
-        Ok(Self { text: text.to_owned(), program: environment.program(text, &[])? })
+        Ok(Self { text: text.to_owned(), program: environment.program(text, &[]).map_err(|error| error.to_string())? })
     }
 
     /// Evaluates the expression on this data and converts the result with `read`.

@@ -10,11 +10,12 @@ use parking_lot::RwLock;
 use tokio::task::JoinSet;
 
 use super::claims::{Claims, Standard, listed};
+use super::error::IssuerError;
 use super::keys::Algorithm;
 use super::mapping::Mapping;
 use super::source::{Documents, PAUSE, Source};
 use super::validation::Checked;
-use crate::authn::{TokenAuthenticator, VerifiedToken};
+use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
 use crate::cache::Bounded;
 use crate::token::jwt::Unverified;
 
@@ -90,14 +91,14 @@ impl Current {
     }
 
     /// Fetches the keys of all issuers that have none yet, concurrently.
-    async fn reach(&self) -> Result<(), String> {
+    async fn reach(&self) -> Result<(), IssuerError> {
         let mut asked: JoinSet<_> = self.issuers.iter().map(|issuer| issuer.clone().reach()).collect();
         let mut faults = Vec::new();
         while let Some(outcome) = asked.join_next().await {
             faults.extend(outcome.map_err(|error| error.to_string()).and_then(|reached| reached).err());
         }
         faults.sort_unstable();
-        if faults.is_empty() { Ok(()) } else { Err(faults.join(", ")) }
+        if faults.is_empty() { Ok(()) } else { Err(IssuerError::Unhealthy(faults)) }
     }
 }
 
@@ -127,7 +128,7 @@ impl Issuers {
     /// # Errors
     ///
     /// Lists the issuers that cannot be reached. They are asked again when one of their tokens arrives.
-    pub async fn reach(&self) -> Result<(), String> {
+    pub async fn reach(&self) -> Result<(), IssuerError> {
         self.current().reach().await
     }
 
@@ -136,9 +137,9 @@ impl Issuers {
     /// # Errors
     ///
     /// Lists the issuers that did not answer within `limit`. The previous configuration then stays in force.
-    pub async fn replace(&self, configuration: &Checked, limit: Duration) -> Result<(), String> {
+    pub async fn replace(&self, configuration: &Checked, limit: Duration) -> Result<(), IssuerError> {
         let next = Current::new(Self::build(&self.options, configuration, &self.current().issuers));
-        let mut failed = "no answer in time".to_owned();
+        let mut failed = IssuerError::Timeout;
         let reached = async {
             while let Err(why) = next.reach().await {
                 failed = why;
@@ -210,7 +211,7 @@ impl Issuers {
 
 #[async_trait]
 impl TokenAuthenticator for Issuers {
-    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String> {
+    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
         let current = self.current();
         if current.issuers.is_empty() {
             return Ok(None);
@@ -223,11 +224,9 @@ impl TokenAuthenticator for Issuers {
         }
         match self.judge(&current, token) {
             Ok(user) => Ok(user.map(|user| VerifiedToken { user, audiences: met })),
-            Err(Refusal::Said(why)) => Err(why),
-            Err(Refusal::Unsigned(_, 0)) => Err("oidc: authenticator not initialized".to_owned()),
-            Err(Refusal::Unsigned(..)) => {
-                Err("oidc: verify token: failed to verify signature: failed to verify id token signature".to_owned())
-            }
+            Err(Refusal::Said(why)) => Err(TokenError::Invalid(why)),
+            Err(Refusal::Unsigned(_, 0)) => Err(TokenError::NoKeys),
+            Err(Refusal::Unsigned(..)) => Err(TokenError::UnknownKey),
         }
     }
 

@@ -1,11 +1,12 @@
 //! Users and programs that sign in with other identity providers, configured by kube-apiserver's
-//! `AuthenticationConfiguration` file.
+//! `AuthenticationConfiguration` file. Follows `k8s.io/apiserver/plugin/pkg/authenticator/token/oidc`.
 //!
 //! [`Configuration::read`] parses the file, and [`Checked`] is the validated form with compiled expressions.
 //! [`Issuers`] authenticates tokens with it. Documents that issuers publish are fetched through [`Documents`].
 
 mod claims;
 mod configuration;
+mod error;
 mod expressions;
 mod issuers;
 mod keys;
@@ -21,6 +22,7 @@ pub use configuration::{
     Anonymous, AnonymousCondition, ClaimMappings, ClaimOrExpression, ClaimValidationRule, Configuration, ExtraMapping,
     Issuer, JwtAuthenticator, UserValidationRule,
 };
+pub use error::{ConfigurationError, FetchError, IssuerError};
 pub use issuers::{Issuers, Options};
 pub use keys::Algorithm;
 pub use source::Documents;

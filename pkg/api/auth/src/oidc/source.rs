@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::configuration::Issuer;
+use super::error::FetchError;
 use super::keys::Key;
 use super::url::{Parts, fault};
 
@@ -23,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub trait Documents: Send + Sync {
     /// Returns the document at an `https` URL, or the reason for a failure. `authorities` (PEM) verify the server; if
     /// empty, this machine's trusted authorities do. Implementations must limit the length and not follow redirects.
-    async fn get(&self, url: &str, authorities: &str) -> Result<Vec<u8>, String>;
+    async fn get(&self, url: &str, authorities: &str) -> Result<Vec<u8>, FetchError>;
 }
 
 /// The keys, and how often they have changed. Version 0 means that they were never fetched.
@@ -87,7 +88,8 @@ impl Source {
             "" => format!("{}/.well-known/openid-configuration", issuer.url.strip_suffix('/').unwrap_or(&issuer.url)),
             url => url.to_owned(),
         };
-        let document = self.documents.get(&url, &issuer.certificate_authority).await?;
+        let document =
+            self.documents.get(&url, &issuer.certificate_authority).await.map_err(|error| error.to_string())?;
         let Discovery { issuer: name, jwks_uri } = serde_json::from_slice(&document)
             .map_err(|error| format!("oidc: failed to decode provider discovery object: {error}"))?;
         if name != issuer.url {
@@ -99,6 +101,8 @@ impl Source {
         if fault(&jwks_uri).is_some() || !Parts::of(&jwks_uri).scheme.eq_ignore_ascii_case("https") {
             return Err(format!("oidc: jwks_uri {jwks_uri:?} is no https URL"));
         }
-        Key::read_set(&self.documents.get(&jwks_uri, &issuer.certificate_authority).await?)
+        Key::read_set(
+            &self.documents.get(&jwks_uri, &issuer.certificate_authority).await.map_err(|error| error.to_string())?,
+        )
     }
 }

@@ -11,6 +11,7 @@ use super::configuration::{
     Anonymous, ClaimMappings, ClaimOrExpression, ClaimValidationRule, Configuration, Issuer, JwtAuthenticator,
     UserValidationRule,
 };
+use super::error::ConfigurationError;
 use super::expressions::{About, Expression};
 use super::mapping::{Mapping, Rule};
 use super::url::{Parts, fault};
@@ -31,7 +32,7 @@ impl Checked {
     /// # Errors
     ///
     /// All problems in one message.
-    pub fn new(configuration: Configuration, own: &[String]) -> Result<Self, String> {
+    pub fn new(configuration: Configuration, own: &[String]) -> Result<Self, ConfigurationError> {
         Self::check(configuration, own, ErrorList::new())
     }
 
@@ -40,13 +41,13 @@ impl Checked {
     /// # Errors
     ///
     /// All problems in one message.
-    pub fn successor(&self, configuration: Configuration, own: &[String]) -> Result<Self, String> {
+    pub fn successor(&self, configuration: Configuration, own: &[String]) -> Result<Self, ConfigurationError> {
         let changed = Error::forbidden(&Path::new("anonymous"), "changed from initial configuration file");
         let more = if configuration.anonymous == self.anonymous { Vec::new() } else { vec![changed] };
         Self::check(configuration, own, more)
     }
 
-    fn check(configuration: Configuration, own: &[String], more: ErrorList) -> Result<Self, String> {
+    fn check(configuration: Configuration, own: &[String], more: ErrorList) -> Result<Self, ConfigurationError> {
         let (checked, mut errors) = check(configuration, own);
         errors.extend(more);
         let mut told = Vec::new();
@@ -55,11 +56,7 @@ impl Checked {
                 told.push(text);
             }
         }
-        match &told[..] {
-            [] => Ok(checked),
-            [one] => Err(one.clone()),
-            many => Err(format!("[{}]", many.join(", "))),
-        }
+        if told.is_empty() { Ok(checked) } else { Err(ConfigurationError::Invalid(told)) }
     }
 
     /// Settings for requests without credentials.

@@ -1,4 +1,5 @@
 //! Role-based access control: roles, bindings, and the permissions that follow from them. Start reading at [`Policy`].
+//! Follows `k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac`.
 
 mod covers;
 mod escalation;

@@ -1,5 +1,8 @@
 //! JSON Web Tokens in compact form, signed and verified by ring. The key that `kid` names determines the algorithm; the
 //! header's own `alg` must match it.
+//!
+//! The crate `jsonwebtoken` 12 cannot use ring. It needs a second library for cryptography: AWS-LC, which is built from C,
+//! or 25 crates of RustCrypto. Only the framing is ours.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

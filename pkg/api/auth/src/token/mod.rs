@@ -1,5 +1,6 @@
 //! ServiceAccount tokens: JSON Web Tokens signed with the cluster's key. They are bound to a Pod, Secret or Node and
 //! valid while all of these exist. Start reading at [`Issuer`] and [`Verifier`].
+//! Follows `k8s.io/kubernetes/pkg/serviceaccount`.
 
 mod claims;
 mod discovery;

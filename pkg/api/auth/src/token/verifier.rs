@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use super::claims::{Claims, LEGACY_ISSUER, LegacyClaims, ObjectRef, user_info};
 use super::issuer::Issuer;
 use super::jwt::{Unverified, VerifyingKey};
-use crate::authn::{TokenAuthenticator, VerifiedToken};
+use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
 use crate::cache::Bounded;
 
 /// Tolerated difference between clocks. An object also remains valid this long after its deletion was requested.
@@ -195,8 +195,8 @@ impl Verifier {
 }
 
 impl TokenAuthenticator for Verifier {
-    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, String> {
-        let Some(proven) = self.prove(token)? else { return Ok(None) };
+    fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
+        let Some(proven) = self.prove(token).map_err(TokenError::Invalid)? else { return Ok(None) };
         let wanted = if audiences.is_empty() { &self.audiences } else { audiences };
         // A legacy token names no audience: it is meant for the API server.
         let meant = match &proven {
@@ -205,22 +205,14 @@ impl TokenAuthenticator for Verifier {
         };
         let met: Vec<String> = wanted.iter().filter(|a| meant.contains(a)).cloned().collect();
         if met.is_empty() {
-            return Err(format!(
-                "token audiences [{}] is invalid for the target audiences [{}]",
-                quoted(meant),
-                quoted(wanted)
-            ));
+            return Err(TokenError::Audience { meant: meant.clone(), wanted: wanted.to_vec() });
         }
         let user = match &proven {
-            Proven::Bound(bound) => self.check_bound(&bound.0, &bound.1)?,
-            Proven::Legacy(claims) => self.check_legacy(claims, token)?,
+            Proven::Bound(bound) => self.check_bound(&bound.0, &bound.1),
+            Proven::Legacy(claims) => self.check_legacy(claims, token),
         };
-        Ok(Some(VerifiedToken { user, audiences: met }))
+        Ok(Some(VerifiedToken { user: user.map_err(TokenError::Invalid)?, audiences: met }))
     }
-}
-
-fn quoted(texts: &[String]) -> String {
-    texts.iter().map(|t| format!("{t:?}")).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

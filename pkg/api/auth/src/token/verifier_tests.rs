@@ -185,7 +185,7 @@ fn bad_tokens_are_refused() {
         ),
     ];
     for (what, token, why) in cases {
-        let error = b.verifier.authenticate_token(&token, &[]).unwrap_err();
+        let error = b.verifier.authenticate_token(&token, &[]).unwrap_err().to_string();
         assert!(error.contains(why), "{what}: {error}");
     }
     let foreign = with("iss", json!("https://accounts.example.com"));
@@ -266,7 +266,7 @@ fn the_use_of_a_legacy_token_is_noted_once_a_day() {
     }
     assert_eq!(*b.world.last_used.lock(), ["2027-01-15", "2027-01-16"]);
     b.world.is_invalid.store(true, Ordering::Relaxed);
-    let why = b.verifier.authenticate_token(&token, &[]).unwrap_err();
+    let why = b.verifier.authenticate_token(&token, &[]).unwrap_err().to_string();
     assert!(why.contains("secret ns/s was marked invalid"), "{why}");
 }
 

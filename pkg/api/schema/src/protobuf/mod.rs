@@ -6,11 +6,13 @@
 //! [`encode`] and [`decode`].
 
 mod envelope;
+mod metadata;
 mod read;
 mod wire;
 mod write;
 
 pub use envelope::{Envelope, ItemPrefix, ListHead, WatchFrame, decode, encode};
+pub use metadata::partial_object_metadata;
 pub use write::message;
 
 /// The media type of bodies.

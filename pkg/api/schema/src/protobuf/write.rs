@@ -54,7 +54,7 @@ fn fields(mut present: &[Present<'_>], depth: usize, out: &mut Vec<u8>) {
     }
 }
 
-fn field(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
+pub(super) fn field(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
     match (field.container(), value) {
         (Container::One, value) => put(field, number, value, out),
         (Container::List, Value::Array(items)) => items.iter().for_each(|item| put(field, number, item, out)),

@@ -62,11 +62,11 @@ impl Rules {
             return;
         }
         let at_rule = at.child("rule");
-        let program = environment.estimate(expression).and_then(|found| {
+        let program = environment.estimate(expression).map_err(|error| error.to_string()).and_then(|found| {
             if found.of != Type::Bool {
                 return Err("cel expression must evaluate to a bool".to_owned());
             }
-            let program = found.program?;
+            let program = found.program.map_err(|error| error.to_string())?;
             self.observe(at_rule.clone(), "rule", found.cost.max.saturating_mul(count));
             Ok(program)
         });

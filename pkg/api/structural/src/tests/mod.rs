@@ -3,6 +3,7 @@
 mod merging;
 mod properties;
 
+use apimachinery::decode::TypeError;
 use apimachinery::decode::decode_yaml_documents;
 use apimachinery::tree::Tree;
 use serde_json::{Map, Value, json};
@@ -52,13 +53,14 @@ pub fn schemas(schema: &Value, subresources: &Value) -> Schemas {
 }
 
 /// A simplified conversion for metadata of embedded objects.
-pub fn metadata(value: &mut Value) -> Result<Vec<String>, String> {
+pub fn metadata(value: &mut Value) -> Result<Vec<String>, TypeError> {
     const KNOWN: [&str; 7] =
         ["annotations", "creationTimestamp", "finalizers", "generateName", "labels", "name", "namespace"];
-    let wrong =
-        |field: &str| format!("json: cannot unmarshal number into Go struct field ObjectMeta.{field} of type string");
+    let wrong = |field: &str| {
+        TypeError(format!("json: cannot unmarshal number into Go struct field ObjectMeta.{field} of type string"))
+    };
     let Some(fields) = value.as_object_mut() else {
-        return Err("json: cannot unmarshal number into Go value of type v1.ObjectMeta".to_owned());
+        return Err(TypeError("json: cannot unmarshal number into Go value of type v1.ObjectMeta".to_owned()));
     };
     if fields.get("name").is_some_and(Value::is_number) {
         return Err(wrong("name"));

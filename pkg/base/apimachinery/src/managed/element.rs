@@ -6,6 +6,8 @@ use std::fmt;
 use compact_str::CompactString;
 use serde_json::Value;
 
+use super::error::FieldsError;
+
 /// How a field is found in its container. Ordered as in upstream: fields, keys, values, indexes.
 #[derive(Clone, Debug)]
 pub enum PathElement {
@@ -31,18 +33,18 @@ impl PathElement {
     }
 
     /// Parses a key of FieldsV1. `Ok(None)` is a kind of element that this version does not know and ignores.
-    pub fn parse(text: &str) -> Result<Option<Self>, String> {
+    pub fn parse(text: &str) -> Result<Option<Self>, FieldsError> {
         let Some((kind, rest)) = text.split_once(':') else {
-            return Err(format!("missing colon in path element {text:?}"));
+            return Err(FieldsError::MissingColon(text.to_owned()));
         };
-        let json = |text: &str| serde_json::from_str::<Value>(text).map_err(|e| e.to_string());
+        let json = serde_json::from_str::<Value>;
         Ok(Some(match kind {
             "f" => Self::field(rest),
             "v" => Self::Value(Box::new(json(rest)?)),
-            "i" => Self::Index(rest.parse().map_err(|_| format!("invalid index {rest:?}"))?),
+            "i" => Self::Index(rest.parse().map_err(|_| FieldsError::Index(rest.to_owned()))?),
             "k" => match json(rest)? {
                 Value::Object(map) => Self::Key(map.into_iter().map(|(name, value)| (name.into(), value)).collect()),
-                _ => return Err(format!("invalid key {rest:?}")),
+                _ => return Err(FieldsError::Key(rest.to_owned())),
             },
             _ => return Ok(None),
         }))

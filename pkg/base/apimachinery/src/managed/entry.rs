@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use super::error::EntryError;
 use super::fields_v1::write_text;
 use super::set::FieldSet;
 
@@ -66,23 +67,22 @@ impl Entry {
         text
     }
 
-    fn decode(index: usize, value: &Value) -> Result<Self, String> {
+    fn decode(index: usize, value: &Value) -> Result<Self, EntryError> {
         let text = |name: &str| value.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
         let operation = match value.get("operation").and_then(Value::as_str) {
             Some("Apply") => Operation::Apply,
             Some("Update") => Operation::Update,
-            _ => return Err("operation must be `Apply` or `Update`".to_owned()),
+            _ => return Err(EntryError::Operation),
         };
         if text("apiVersion").is_empty() {
-            return Err("apiVersion must not be empty".to_owned());
+            return Err(EntryError::ApiVersion);
         }
         match text("fieldsType").as_str() {
             "FieldsV1" => {}
-            "" => return Err(format!("missing fieldsType in managed fields entry {index}")),
-            other => return Err(format!("invalid fieldsType {other:?} in managed fields entry {index}")),
+            "" => return Err(EntryError::MissingFieldsType(index)),
+            other => return Err(EntryError::FieldsType(other.to_owned(), index)),
         }
-        let fields = FieldSet::from_value(value.get("fieldsV1").unwrap_or(&Value::Null))
-            .map_err(|why| format!("error decoding set: {why}"))?;
+        let fields = FieldSet::from_value(value.get("fieldsV1").unwrap_or(&Value::Null)).map_err(EntryError::Fields)?;
         Ok(Self {
             manager: text("manager"),
             operation,
@@ -141,7 +141,7 @@ pub struct Managers(pub Vec<Entry>);
 
 impl Managers {
     /// Reads `metadata.managedFields`. If a manager has two entries, the later one counts.
-    pub fn decode(list: Option<&Value>) -> Result<Self, String> {
+    pub fn decode(list: Option<&Value>) -> Result<Self, EntryError> {
         let mut managers = Self::default();
         for (i, value) in list.and_then(Value::as_array).into_iter().flatten().enumerate() {
             managers.put(Entry::decode(i, value)?);

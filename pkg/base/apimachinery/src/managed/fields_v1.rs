@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::element::PathElement;
+use super::error::FieldsError;
 use super::set::{FieldSet, Spot};
 use crate::decode::DEPTH_MAX;
 
@@ -32,20 +33,20 @@ impl FieldSet {
     }
 
     /// Reads what [`Self::to_value`] writes. Elements of unknown kinds are dropped.
-    pub fn from_value(value: &Value) -> Result<Self, String> {
+    pub fn from_value(value: &Value) -> Result<Self, FieldsError> {
         match value {
             Value::Object(map) => {
                 let mut budget = ELEMENTS_MAX;
                 read(map, 0, &mut budget).map(|spot| spot.below)
             }
             Value::Null => Ok(Self::default()),
-            _ => Err("fieldsV1 is not an object".to_owned()),
+            _ => Err(FieldsError::NotAnObject),
         }
     }
 
     /// Reads what [`Self::to_json`] writes.
-    pub fn from_json(text: &str) -> Result<Self, String> {
-        let value: Value = serde_json::from_str(text).map_err(|e| e.to_string())?;
+    pub fn from_json(text: &str) -> Result<Self, FieldsError> {
+        let value: Value = serde_json::from_str(text)?;
         Self::from_value(&value)
     }
 }
@@ -89,13 +90,13 @@ pub(super) fn write_text(out: &mut Vec<u8>, text: &str) {
 }
 
 /// A field without anything below it is a member, even without a `.`.
-fn read(map: &Map<String, Value>, depth: usize, budget: &mut usize) -> Result<Spot, String> {
+fn read(map: &Map<String, Value>, depth: usize, budget: &mut usize) -> Result<Spot, FieldsError> {
     if depth > DEPTH_MAX {
-        return Err("exceeded max depth".to_owned());
+        return Err(FieldsError::TooDeep);
     }
     let mut spot = Spot::default();
     for (key, value) in map {
-        *budget = budget.checked_sub(1).ok_or("too many fields")?;
+        *budget = budget.checked_sub(1).ok_or(FieldsError::TooMany)?;
         if key == SELF {
             spot.member = true;
             continue;
@@ -104,7 +105,7 @@ fn read(map: &Map<String, Value>, depth: usize, budget: &mut usize) -> Result<Sp
         let inner = match value {
             Value::Object(map) => read(map, depth + 1, budget)?,
             Value::Null => Spot::MEMBER,
-            _ => return Err(format!("unexpected value of {key:?}")),
+            _ => return Err(FieldsError::Value(key.clone())),
         };
         spot.below.add(element, inner);
     }

@@ -1,4 +1,5 @@
 //! Server-side apply and tracking of who set which field (KEP-555), without I/O.
+//! Follows `k8s.io/apimachinery/pkg/util/managedfields`.
 //!
 //! A [`FieldSet`] is a set of fields; [`Managers`] are the entries of `metadata.managedFields`. [`track_update`]
 //! updates the ownership after a create, update or patch, and [`apply()`] merges an applied configuration into the live
@@ -15,6 +16,7 @@ mod compare;
 mod conflict;
 mod element;
 mod entry;
+mod error;
 mod fields_v1;
 mod filter;
 mod last_applied;
@@ -34,6 +36,7 @@ pub use check::{go_text, go_type};
 pub use conflict::Conflicts;
 pub use element::{Path, PathElement};
 pub use entry::{Entry, Managers, Operation};
+pub use error::{EntryError, FieldsError, OverlayError};
 pub use filter::{Filter, Pattern};
 pub use ordered::Ordered;
 pub use overlay::overlay;

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::element::{Path, PathElement};
+use super::error::OverlayError;
 use super::shape::{Node, Shape, Types, node};
 use crate::patch::{MergeSchema, TypeId, ValueType};
 
@@ -18,16 +19,15 @@ pub fn overlay(
     root: Option<TypeId>,
     live: &Value,
     configuration: &Value,
-) -> Result<Value, String> {
+) -> Result<Value, OverlayError> {
     let types = Types { schema };
     let shape = types.root(root);
     let checked = types.check(shape, configuration);
-    checked.map_err(|why| format!("failed to convert patch object to typed object: {why}"))?;
+    checked.map_err(|why| OverlayError::Type(why.to_string()))?;
     let mut atomics = Vec::new();
     types.find_atomics(shape, configuration, &mut Path::default(), &mut atomics);
     if !atomics.is_empty() {
-        let names = atomics.join(", ");
-        return Err(format!("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {names}"));
+        return Err(OverlayError::Atomic(atomics));
     }
     Ok(types.merge(shape, live, configuration))
 }

@@ -9,6 +9,7 @@ use super::compare::Comparison;
 use super::conflict::Conflicts;
 use super::element::Path;
 use super::entry::{Entry, Managers};
+use super::error::EntryError;
 use super::filter::Filter;
 use super::set::FieldSet;
 use super::shape::{Shape, Types};
@@ -114,7 +115,7 @@ impl<'a> Updater<'a> {
     }
 
     /// Reads `metadata.managedFields`, and updates all sets to the current schema.
-    pub(super) fn managers(self, list: Option<&Value>) -> Result<Managers, String> {
+    pub(super) fn managers(self, list: Option<&Value>) -> Result<Managers, EntryError> {
         let mut managers = Managers::decode(list)?;
         for entry in &mut managers.0 {
             if let Some(shape) = self.shape(&entry.api_version) {

@@ -1,4 +1,5 @@
 //! Patches of trees: JSON patch (RFC 6902), merge patch (RFC 7386) and strategic merge patch.
+//! Follows `k8s.io/apimachinery/pkg/util/strategicpatch`.
 //!
 //! All are pure functions, so that a patch can be applied again if an object changed meanwhile.
 

@@ -18,6 +18,7 @@ pub use prices::{Price, one};
 pub use variables::Variables;
 
 use crate::check::Checked;
+use crate::compile_error::CompileError;
 use crate::environment::Environment;
 use crate::failure::{Failure, Outcome};
 use crate::types::Type;
@@ -47,10 +48,9 @@ struct Inner {
 }
 
 impl Program {
-    pub(crate) fn new(expr: &Expr, checked: Checked, environment: &Environment) -> Result<Self, String> {
+    pub(crate) fn new(expr: &Expr, checked: Checked, environment: &Environment) -> Result<Self, CompileError> {
         let of = checked.of.clone();
-        let planned = plan::plan(expr, &checked.notes, environment)
-            .map_err(|failure| format!("program instantiation failed: {failure}"))?;
+        let planned = plan::plan(expr, &checked.notes, environment).map_err(CompileError::Constant)?;
         let levels = planned.root.levels();
         Ok(Self(Arc::new(Inner { of, root: planned.root, levels, variables: planned.variables })))
     }

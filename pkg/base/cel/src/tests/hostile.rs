@@ -16,8 +16,8 @@ fn environment() -> Environment {
 
 fn compile(text: &str) {
     let start = Instant::now();
-    let result = environment().estimate(text).map(|found| found.of.to_string());
-    let (Ok(shown) | Err(shown)) = &result;
+    let result = environment().estimate(text);
+    let shown = result.map_or_else(|error| error.to_string(), |found| found.of.to_string());
     assert!(shown.len() < 256 * 1024, "{} bytes for {} bytes", shown.len(), text.len());
     assert!(start.elapsed() < LONG, "{:?} for {text:.1000}", start.elapsed());
 }

@@ -191,9 +191,12 @@ fn new_expressions_are_looked_at_more_closely() {
         ("matches('a', '(')", "error parsing regexp: missing closing ): `(`"),
     ] {
         let refused = environment.compile_to(text, &[Type::Bool]);
-        assert_eq!(refused, Err(format!("program instantiation failed: {why}")), "{text}");
+        assert_eq!(refused.unwrap_err().to_string(), format!("program instantiation failed: {why}"), "{text}");
     }
-    assert_eq!(environment.compile_to("int('a')", &[Type::Bool]), Err("must evaluate to bool but got int".to_owned()));
+    assert_eq!(
+        environment.compile_to("int('a')", &[Type::Bool]).unwrap_err().to_string(),
+        "must evaluate to bool but got int"
+    );
 }
 
 #[test]
@@ -242,6 +245,6 @@ fn results_are_of_the_type_that_is_wanted() {
             "compilation failed: ERROR: <input>:1:1: undeclared reference to 'x' (in container '')\n | x\n | ^",
         ),
     ] {
-        assert_eq!(compile(text, wanted), Err(why.to_owned()));
+        assert_eq!(compile(text, wanted).unwrap_err().to_string(), why);
     }
 }

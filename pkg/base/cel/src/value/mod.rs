@@ -26,6 +26,7 @@ pub use data::{Fields, Identity, Lists, Reader, escape, unescape};
 pub use list::List;
 pub use map::{Key, Map};
 pub use object::Object;
+pub use object::ObjectTypeError;
 pub use time::{Civil, Instant, MIN_SECONDS, parse_date, parse_duration, seconds_text};
 
 /// The value of an expression. It borrows from the expression's data.

@@ -4,6 +4,11 @@ use std::sync::Arc;
 
 use super::Value;
 
+/// Nested objects whose types are not named like their paths.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.join("\n"))]
+pub struct ObjectTypeError(Vec<String>);
+
 /// The result of `Name{field: value}`.
 #[derive(Clone, Debug)]
 pub struct Object<'a> {
@@ -20,13 +25,13 @@ impl Value<'_> {
     /// # Errors
     ///
     /// The objects with wrong types, in upstream's words.
-    pub fn check_types_of_objects(&self) -> Result<(), String> {
+    pub fn check_types_of_objects(&self) -> Result<(), ObjectTypeError> {
         let mut wrong = Vec::new();
         match self {
             Self::List(list) => list.iter().flatten().for_each(|item| check_root(&item, &mut wrong)),
             _ => check_root(self, &mut wrong),
         }
-        if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
+        if wrong.is_empty() { Ok(()) } else { Err(ObjectTypeError(wrong)) }
     }
 }
 

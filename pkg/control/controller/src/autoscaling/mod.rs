@@ -1,4 +1,5 @@
 //! HorizontalPodAutoscalers: the number of pods follows their load.
+//! Follows `k8s.io/kubernetes/pkg/controller/podautoscaler`.
 //!
 //! Start reading at [`replicas`] (pure: metrics → replicas) and [`behavior`] (pure: limits on changes). Each autoscaler
 //! is reviewed at upstream's interval, because metrics have no events.

@@ -1,6 +1,6 @@
 //! Certificate signing requests: approves those of nodes, signs approved ones, and removes old ones. Names, reasons and
 //! texts are those of upstream's `csrapproving`, `csrsigning` and `csrcleaner`; [`identity`] and [`serving`] describe
-//! our own additions.
+//! our own additions. Follows `k8s.io/kubernetes/pkg/controller/certificates`.
 
 pub mod approve;
 pub mod clean;

@@ -1,4 +1,4 @@
-//! CronJobs create a Job at each time of a schedule.
+//! CronJobs create a Job at each time of a schedule. Follows `k8s.io/kubernetes/pkg/controller/cronjob`.
 
 mod plan;
 

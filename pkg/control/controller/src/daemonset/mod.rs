@@ -1,4 +1,4 @@
-//! DaemonSets run one pod on every suitable node.
+//! DaemonSets run one pod on every suitable node. Follows `k8s.io/kubernetes/pkg/controller/daemon`.
 
 mod backoff;
 mod place;

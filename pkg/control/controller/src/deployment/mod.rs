@@ -1,4 +1,5 @@
 //! Deployments have one ReplicaSet per template, and roll out from the old ones to the new one.
+//! Follows `k8s.io/kubernetes/pkg/controller/deployment`.
 
 mod plan;
 mod revision;

@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets: how many pods may be evicted now.
+//! PodDisruptionBudgets: how many pods may be evicted now. Follows `k8s.io/kubernetes/pkg/controller/disruption`.
 
 mod plan;
 mod scale;

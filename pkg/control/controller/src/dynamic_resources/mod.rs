@@ -1,4 +1,5 @@
 //! ResourceClaims of pods, and taints of devices. The scheduler allocates the devices.
+//! Follows `k8s.io/kubernetes/pkg/controller/resourceclaim`.
 
 pub mod claims;
 pub mod eviction;

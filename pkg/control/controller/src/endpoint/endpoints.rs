@@ -1,4 +1,5 @@
 //! The older Endpoints objects of services with a selector: one per service, for its first address family.
+//! Follows `k8s.io/kubernetes/pkg/controller/endpoint`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Mirrors Endpoints that a person or tool maintains for a service without selector, so that clients that read only
-//! EndpointSlices see them too.
+//! EndpointSlices see them too. Follows `k8s.io/kubernetes/pkg/controller/endpointslicemirroring`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

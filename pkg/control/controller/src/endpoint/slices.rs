@@ -1,4 +1,4 @@
-//! EndpointSlices of services with a selector.
+//! EndpointSlices of services with a selector. Follows `k8s.io/kubernetes/pkg/controller/endpointslice`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! The garbage collector deletes objects that have lost all their owners, in the order chosen by whoever deleted the
-//! owner.
+//! owner. Follows `k8s.io/kubernetes/pkg/controller/garbagecollector`.
 //!
 //! The graph is fed by watches and may lag. So before anything is deleted, the object and each of its owners are read
 //! live and compared by UID.

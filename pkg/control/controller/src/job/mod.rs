@@ -1,4 +1,4 @@
-//! Jobs run pods to completion, and count each exactly once.
+//! Jobs run pods to completion, and count each exactly once. Follows `k8s.io/kubernetes/pkg/controller/job`.
 
 mod index;
 mod plan;

@@ -1,4 +1,5 @@
 //! StorageVersionMigrations rewrite every object of a resource, so that all are stored in the current storage version.
+//! Follows `k8s.io/kubernetes/pkg/controller/storageversionmigrator`.
 //!
 //! Of several migrations of one resource only the oldest runs. Its progress is visible on the server:
 //! `status.resourceVersion` was read before the first write, and newer objects have been written since, by this

@@ -1,5 +1,5 @@
 //! Taint eviction: deletes pods that do not tolerate a NoExecute taint of their node, immediately or when their
-//! toleration expires.
+//! toleration expires. Follows `k8s.io/kubernetes/pkg/controller/tainteviction`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Assigns each node a pod address range from each of the cluster's.
+//! Follows `k8s.io/kubernetes/pkg/controller/nodeipam`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

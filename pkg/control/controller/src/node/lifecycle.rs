@@ -1,4 +1,5 @@
 //! Node health: a silent node becomes Unknown, and taints keep pods off unhealthy nodes.
+//! Follows `k8s.io/kubernetes/pkg/controller/nodelifecycle`.
 //!
 //! A node counts as silent by the time since this process last saw its status or Lease change, never by the node's
 //! clock. Each node has a timer that fires when its silence becomes too long.

@@ -1,5 +1,5 @@
 //! Tells kubelets how long they may use Secrets and ConfigMaps without a look at the server: the longer, the more nodes
-//! there are.
+//! there are. Follows `k8s.io/kubernetes/pkg/controller/ttl`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! Reports in the status of a ValidatingAdmissionPolicy which of its expressions do not fit the kinds it applies to.
+//! Follows `k8s.io/kubernetes/pkg/controller/validatingadmissionpolicystatus`.
 //!
 //! Expressions are compiled before a policy is stored, but without types for objects, so `object.spec.replica` is
 //! accepted. Here they are checked against the schemas of the kinds in the policy's rules (`kinds`), once per version

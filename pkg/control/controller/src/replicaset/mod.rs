@@ -1,4 +1,5 @@
 //! ReplicaSets and ReplicationControllers maintain a number of pods. One controller serves both kinds (see [`kind`]).
+//! Follows `k8s.io/kubernetes/pkg/controller/replicaset`.
 
 mod kind;
 mod plan;

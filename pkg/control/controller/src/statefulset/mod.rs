@@ -1,4 +1,5 @@
 //! StatefulSets maintain pods with stable names, created and deleted in order, each with its own claims.
+//! Follows `k8s.io/kubernetes/pkg/controller/statefulset`.
 
 mod claims;
 mod plan;

@@ -1,4 +1,5 @@
 //! The PersistentVolume controller: binds claims to volumes, and releases volumes whose claim is gone.
+//! Follows `k8s.io/kubernetes/pkg/controller/volume/persistentvolume`.
 //!
 //! Upstream syncs every claim again every 15 s. Here a claim is synced when something changes that may help it, so
 //! every such change must enqueue it: see the functions that handle changes.

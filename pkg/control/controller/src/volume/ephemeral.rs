@@ -1,4 +1,5 @@
 //! Generic ephemeral volumes: creates the claim that a pod's volume describes, and which is deleted with the pod.
+//! Follows `k8s.io/kubernetes/pkg/controller/volume/ephemeral`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! Reports claims that request more storage than they have. Their driver expands the volume.
+//! Follows `k8s.io/kubernetes/pkg/controller/volume/expand`.
 
 use std::sync::Arc;
 

@@ -61,7 +61,8 @@ impl World {
 
     fn allocate_on(&self, node: &str, claims: &[Value]) -> Result<Vec<AllocationResult>, String> {
         let class = |name: &str| self.classes.get(name).cloned();
-        let plan = Plan::new(claims.iter().map(claim).collect(), class, &self.expressions)?;
+        let plan = Plan::new(claims.iter().map(claim).collect(), class, &self.expressions)
+            .map_err(|error| error.to_string())?;
         let labels = BTreeMap::from([("zone".to_owned(), format!("zone-of-{node}"))]);
         let node = Node { name: node, labels: &labels };
         plan.allocate(&self.inventory, &self.usage, node, &mut Steps(10_000)).map_err(|failure| failure.to_string())

@@ -1,4 +1,5 @@
 //! NodeResourcesFit and NodeResourcesBalancedAllocation. Their scores are in `allocation`.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/noderesources`.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! ImageLocality: prefers nodes that already have the pod's images, weighted by size and by how many nodes have them.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/imagelocality`.
 
 use std::sync::Arc;
 

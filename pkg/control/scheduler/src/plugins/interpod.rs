@@ -1,4 +1,5 @@
 //! InterPodAffinity: the required terms, of the pod and of running pods.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/interpodaffinity`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! PodTopologySpread: the required constraints. The preferred ones are in `spread_score`.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/podtopologyspread`.
 
 use std::sync::Arc;
 

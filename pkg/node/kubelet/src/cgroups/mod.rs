@@ -1,5 +1,6 @@
 //! The cgroups above those of containers: `kubepods`, the QoS classes, and one for each pod. Supports versions 1 and 2.
 //! They are created here, or by systemd if the runtime uses its cgroup driver.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/cm`.
 
 mod files;
 mod slices;
@@ -125,8 +126,9 @@ impl Cgroups {
         }
         // Several runs may overlap; the last one finds the newest sum.
         let newest = self.burstable_milli.clone();
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = slices.set(&group, &shares(newest.load(Ordering::Acquire))) {
+        tokio::spawn(async move {
+            let turn = slices.turn().await;
+            if let Err(error) = turn.set(&group, &shares(newest.load(Ordering::Acquire))).await {
                 tracing::warn!(%error, "cannot set the CPU weight of burstable pods");
             }
         });
@@ -162,8 +164,8 @@ impl Cgroups {
 
     fn remove(&self, group: String) {
         if let Some(slices) = self.systemd.clone() {
-            tokio::task::spawn_blocking(move || {
-                if let Err(error) = slices.remove(&group) {
+            tokio::spawn(async move {
+                if let Err(error) = slices.turn().await.remove(&group).await {
                     tracing::warn!(group, %error, "cannot remove the slice of a pod");
                 }
             });
@@ -196,8 +198,8 @@ impl Cgroups {
         let Some(slices) = self.systemd.clone() else {
             return self.make_files(&group, &limits);
         };
-        let made = tokio::task::spawn_blocking(move || slices.set(&group, &limits)).await;
-        made.map_err(io::Error::other)?.map_err(|error| io::Error::other(format!("systemd: {error}")))
+        let made = slices.turn().await.set(&group, &limits).await;
+        made.map_err(|error| io::Error::other(format!("systemd: {error}")))
     }
 
     fn make_files(&self, group: &str, limits: &Limits) -> io::Result<()> {

@@ -1,110 +1,96 @@
 //! Cgroups created by systemd: a slice for all pods, one for each QoS class and one for each pod. Only systemd may
-//! write to them, so limits are passed as unit properties. Blocking.
+//! write to them, so limits are passed as unit properties.
 
-use std::path::PathBuf;
-use std::time::Duration;
+use std::path::Path;
 
-use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::{Mutex, MutexGuard};
+use zbus::{Connection, DynamicType, Variant};
 
 use super::files::cpu_weight;
 use super::{Limits, Version};
-use crate::bus::{self, Argument, Bus, BusError, Message, Value};
+use crate::bus::{self, SYSTEMD};
 
-const NAME: &str = "org.freedesktop.systemd1";
-const PATH: &str = "/org/freedesktop/systemd1";
-const MANAGER: &str = "org.freedesktop.systemd1.Manager";
-/// systemd answers within milliseconds, except while it reloads all units.
-const ANSWER_LIMIT: Duration = Duration::from_secs(25);
 /// systemd stores quotas in whole percents of a CPU.
 const PERCENT_MICROS: u64 = 10_000;
 
+type Properties<'a> = Vec<(&'static str, Variant<'a>)>;
+
+#[derive(Debug)]
 pub struct Slices {
-    socket: PathBuf,
     version: Version,
-    bus: Mutex<Option<Bus>>,
+    bus: Mutex<Option<Connection>>,
 }
 
-impl std::fmt::Debug for Slices {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Slices").field("socket", &self.socket).finish_non_exhaustive()
-    }
+/// The right to change slices. Changes take turns, so the last one decides.
+pub struct Turn<'a> {
+    version: Version,
+    bus: MutexGuard<'a, Option<Connection>>,
 }
 
 impl Slices {
     pub fn new(version: Version) -> Self {
-        Self { socket: bus::SYSTEM.into(), version, bus: Mutex::new(None) }
+        Self { version, bus: Mutex::new(None) }
     }
 
+    pub async fn turn(&self) -> Turn<'_> {
+        Turn { version: self.version, bus: self.bus.lock().await }
+    }
+}
+
+impl Turn<'_> {
     /// Creates or updates a slice with these limits.
-    pub fn set(&self, slice: &str, limits: &Limits) -> Result<(), BusError> {
-        let limits = properties(self.version, limits);
+    pub async fn set(mut self, slice: &str, limits: &Limits) -> zbus::Result<()> {
         let description = format!("Coracle pods: {}", slice.trim_end_matches(".slice"));
         // With the default dependencies systemd would stop the slice at shutdown before Coracle has stopped the pods.
-        let mut all = vec![("Description", Value::Text(&description)), ("DefaultDependencies", Value::Bool(false))];
-        all.extend(&limits);
-        let start = Message::call(NAME, PATH, MANAGER, "StartTransientUnit")
-            .with(&Argument::Text(slice))
-            .with(&Argument::Text("replace"))
-            .with(&Argument::Properties(&all))
-            .with(&Argument::NoUnits);
-        match self.ask(&start) {
-            Err(BusError::Answer { name, .. }) if name == "org.freedesktop.systemd1.UnitExists" => {
-                let change = Message::call(NAME, PATH, MANAGER, "SetUnitProperties")
-                    .with(&Argument::Text(slice))
-                    .with(&Argument::Bool(true))
-                    .with(&Argument::Properties(&limits));
-                self.ask(&change)
+        let mut all = vec![("Description", Variant::from(description)), ("DefaultDependencies", Variant::Bool(false))];
+        all.extend(properties(self.version, limits));
+        let other_units: Vec<(&str, Properties<'_>)> = Vec::new();
+        match self.ask("StartTransientUnit", &(slice, "replace", all, other_units)).await {
+            Err(error) if bus::is_named(&error, "org.freedesktop.systemd1.UnitExists") => {
+                self.ask("SetUnitProperties", &(slice, true, properties(self.version, limits))).await
             }
             outcome => outcome,
         }
     }
 
     /// Removes a slice with everything that still runs in it, if it exists.
-    pub fn remove(&self, slice: &str) -> Result<(), BusError> {
-        let stop = Message::call(NAME, PATH, MANAGER, "StopUnit")
-            .with(&Argument::Text(slice))
-            .with(&Argument::Text("replace"));
-        match self.ask(&stop) {
-            Err(BusError::Answer { name, .. }) if name == "org.freedesktop.systemd1.NoSuchUnit" => Ok(()),
+    pub async fn remove(mut self, slice: &str) -> zbus::Result<()> {
+        match self.ask("StopUnit", &(slice, "replace")).await {
+            Err(error) if bus::is_named(&error, "org.freedesktop.systemd1.NoSuchUnit") => Ok(()),
             outcome => outcome,
         }
     }
 
     /// Sends a call over the open connection, or over a new one if that is broken.
-    fn ask(&self, call: &Message) -> Result<(), BusError> {
-        let mut kept = self.bus.lock();
-        if let Some(bus) = kept.as_mut() {
-            match bus.ask(call) {
-                Err(BusError::Io(_) | BusError::Malformed) => *kept = None,
-                outcome => return outcome.map(drop),
+    async fn ask(&mut self, method: &str, arguments: &(impl Serialize + DynamicType)) -> zbus::Result<()> {
+        if let Some(bus) = self.bus.as_ref() {
+            let outcome = SYSTEMD.call(bus, method, arguments).await;
+            if matches!(outcome, Ok(_) | Err(zbus::Error::MethodError(..))) {
+                return outcome.map(drop);
             }
         }
-        let mut bus = Bus::connect(&self.socket)?;
-        bus.limit(ANSWER_LIMIT)?;
-        let outcome = bus.ask(call);
-        if !matches!(outcome, Err(BusError::Io(_) | BusError::Malformed)) {
-            *kept = Some(bus);
-        }
-        outcome.map(drop)
+        let bus = bus::connect(Path::new(bus::SYSTEM)).await?;
+        SYSTEMD.call(self.bus.insert(bus), method, arguments).await.map(drop)
     }
 }
 
 /// The limits as properties of a systemd unit.
-fn properties(version: Version, limits: &Limits) -> Vec<(&'static str, Value<'static>)> {
-    let number = |value: i64| Value::Number(u64::try_from(value).unwrap_or(0));
+fn properties(version: Version, limits: &Limits) -> Properties<'static> {
+    let number = |value: i64| Variant::U64(u64::try_from(value).unwrap_or(0));
     let (cpu, memory) = match version {
         Version::V1 => (limits.cpu_shares.map(|v| ("CPUShares", number(v))), "MemoryLimit"),
         Version::V2 => (limits.cpu_shares.map(|v| ("CPUWeight", number(cpu_weight(v)))), "MemoryMax"),
     };
     let mut all = vec![
-        ("CPUAccounting", Value::Bool(true)),
-        ("MemoryAccounting", Value::Bool(true)),
-        ("TasksAccounting", Value::Bool(true)),
+        ("CPUAccounting", Variant::Bool(true)),
+        ("MemoryAccounting", Variant::Bool(true)),
+        ("TasksAccounting", Variant::Bool(true)),
     ];
     all.extend(cpu);
     if let Some((quota, period)) = limits.cpu_quota {
         let micros = u64::try_from(quota.saturating_mul(1_000_000) / period.max(1)).unwrap_or(0);
-        all.push(("CPUQuotaPerSecUSec", Value::Number(micros.next_multiple_of(PERCENT_MICROS))));
+        all.push(("CPUQuotaPerSecUSec", Variant::U64(micros.next_multiple_of(PERCENT_MICROS))));
         all.push(("CPUQuotaPeriodUSec", number(period)));
     }
     all.extend(limits.memory.map(|v| (memory, number(v))));
@@ -123,15 +109,16 @@ mod tests {
         let of = |version| properties(version, &limits).split_off(3);
         let common = [
             // 12.3 % of a CPU
-            ("CPUQuotaPerSecUSec", Value::Number(130_000)),
-            ("CPUQuotaPeriodUSec", Value::Number(100_000)),
+            ("CPUQuotaPerSecUSec", Variant::U64(130_000)),
+            ("CPUQuotaPeriodUSec", Variant::U64(100_000)),
         ];
         let v2 = of(Version::V2);
-        assert_eq!(v2[0], ("CPUWeight", Value::Number(39)));
+        assert_eq!(v2[0], ("CPUWeight", Variant::U64(39)));
         assert_eq!(v2[1..3], common);
-        assert_eq!(v2[3..], [("MemoryMax", Value::Number(1 << 20)), ("TasksMax", Value::Number(9))]);
+        assert_eq!(v2[3..], [("MemoryMax", Variant::U64(1 << 20)), ("TasksMax", Variant::U64(9))]);
         let v1 = of(Version::V1);
-        assert_eq!((v1[0], v1[3]), (("CPUShares", Value::Number(1024)), ("MemoryLimit", Value::Number(1 << 20))));
+        assert_eq!(v1[0], ("CPUShares", Variant::U64(1024)));
+        assert_eq!(v1[3], ("MemoryLimit", Variant::U64(1 << 20)));
         assert_eq!(properties(Version::V2, &Limits::default()).len(), 3, "what is not limited stays as it is");
     }
 }

@@ -193,12 +193,10 @@ fn ready(runtime: Result<v1::StatusResponse, cri::Error>, going_down: bool) -> V
     if going_down {
         problems.push(shutdown::NODE_MESSAGE.to_owned());
     }
-    let message = match problems.as_slice() {
-        [] => return ("Ready", true, "KubeletReady", "kubelet is posting ready status".to_owned()),
-        [one] => one.clone(),
-        several => format!("[{}]", several.join(", ")),
-    };
-    ("Ready", false, "KubeletNotReady", message)
+    if problems.is_empty() {
+        return ("Ready", true, "KubeletReady", "kubelet is posting ready status".to_owned());
+    }
+    ("Ready", false, "KubeletNotReady", apimachinery::field::aggregate(&problems))
 }
 
 /// The runtime conditions that pods need. Runtimes report others in the same list, such as deprecation warnings.

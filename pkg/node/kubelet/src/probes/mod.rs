@@ -1,4 +1,5 @@
 //! Startup, liveness and readiness probes: one task per probe, with results by container.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/prober`.
 
 mod exec;
 mod grpc;

@@ -1,4 +1,5 @@
 //! The pod's sandboxes and containers in the runtime, and operations on them.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/kuberuntime`.
 
 pub mod container_config;
 pub mod env;

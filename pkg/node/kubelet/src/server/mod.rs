@@ -1,4 +1,5 @@
 //! The kubelet's HTTPS API on 10250: logs, exec, attach, port-forward, pods, stats and metrics.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/server`.
 
 mod auth;
 mod cadvisor;

@@ -1,4 +1,5 @@
 //! Computes a pod's API status from its spec and its running containers. Pure; [`manager`] sends it.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/status`.
 
 pub mod conditions;
 pub mod containers;

@@ -1,5 +1,6 @@
 //! NodeRestriction: a kubelet may only write its own Node, its own Leases, and objects of pods on its node. The same
 //! rules apply to create and update; the Node authorizer restricts reads.
+//! Follows `k8s.io/kubernetes/plugin/pkg/admission/noderestriction`.
 
 mod node;
 mod pod;

@@ -1,5 +1,6 @@
 //! PodSecurity: a namespace's labels select the Pod Security Standard that its pods must meet. Start reading at
 //! [`PodSecurity`]; the checks are in `baseline` and `restricted`, their table in `checks`.
+//! Follows `k8s.io/pod-security-admission`.
 
 mod baseline;
 mod checks;

@@ -5,6 +5,7 @@ mod validating;
 
 use std::sync::Arc;
 
+use apimachinery::managed::OverlayError;
 use apimachinery::managed::overlay;
 use apimachinery::patch::{MergeField, MergeSchema, TypeId};
 use apimachinery::{ApiResult, GroupResource, GroupVersionKind};
@@ -27,7 +28,7 @@ impl Kinds for TwoKinds {
         }
     }
 
-    fn overlay(&self, _: &GroupVersionKind, object: &Value, configuration: &Value) -> Result<Value, String> {
+    fn overlay(&self, _: &GroupVersionKind, object: &Value, configuration: &Value) -> Result<Value, OverlayError> {
         overlay(&NoTypes, None, object, configuration)
     }
 }

@@ -154,7 +154,7 @@ async fn validating_webhooks_are_called_concurrently() {
     struct Both(tokio::sync::Barrier);
     #[async_trait]
     impl Caller for Both {
-        async fn post(&self, _: &Value, body: Vec<u8>, _: u64) -> Result<Vec<u8>, String> {
+        async fn post(&self, _: &Value, body: Vec<u8>, _: u64) -> Result<Vec<u8>, crate::webhook::CallError> {
             self.0.wait().await;
             let review: Value = serde_json::from_slice(&body).unwrap();
             Ok(answered(&review, json!({"uid": review["request"]["uid"], "allowed": true})).to_string().into_bytes())

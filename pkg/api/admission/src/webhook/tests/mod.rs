@@ -37,13 +37,13 @@ impl Server {
 
 #[async_trait]
 impl Caller for Server {
-    async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, String> {
+    async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, super::CallError> {
         assert_eq!(seconds, 3);
         let url = client_config["url"].as_str().unwrap().to_owned();
         let review: Value = serde_json::from_slice(&body).unwrap();
         let answer = (self.answer)(&url, &review);
         self.asked.lock().push((url, review));
-        answer
+        answer.map_err(super::CallError::Response)
     }
 }
 

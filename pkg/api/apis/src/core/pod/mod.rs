@@ -38,6 +38,7 @@ pub const ROW: Row = Row {
     categories: &["all"],
     columns: cells::COLUMNS,
     cells: cells::cells,
+    cell_fields: crate::cell_fields::POD,
     selectable: SELECTABLE,
     // The first is what clients sent before v1.
     selector_aliases: &[("spec.host", "spec.nodeName"), ("spec.nodeName", "spec.nodeName")],

@@ -17,9 +17,9 @@ trait ErrorText {
     fn unwrap_err_or_default(self) -> String;
 }
 
-impl ErrorText for Result<(), String> {
+impl<E: std::fmt::Display> ErrorText for Result<(), E> {
     fn unwrap_err_or_default(self) -> String {
-        self.err().unwrap_or_default()
+        self.err().map(|error| error.to_string()).unwrap_or_default()
     }
 }
 
@@ -297,10 +297,11 @@ fn a_reload_cannot_change_anonymous_access() {
     let wrong = Checked::new(with(json!({ "conditions": conditions })), &[]);
     let want = "anonymous.conditions: Invalid value: [{\"Path\":\"/a\"}]: enabled should be set to true when conditions are \
                 defined";
-    assert_eq!(wrong.err().as_deref(), Some(want));
+    assert_eq!(wrong.map(drop).unwrap_err_or_default(), want);
     let first = Checked::new(with(json!({ "enabled": true, "conditions": conditions })), &[]).unwrap();
     assert_eq!(first.anonymous().unwrap().conditions[0].path, "/a");
-    let again = |anonymous: Value| first.successor(with(anonymous), &[]).map(drop).err();
+    let again =
+        |anonymous: Value| first.successor(with(anonymous), &[]).map(drop).map_err(|error| error.to_string()).err();
     assert_eq!(again(json!({ "enabled": true, "conditions": conditions })), None);
     let changed = "anonymous: Forbidden: changed from initial configuration file";
     assert_eq!(again(json!({ "enabled": true })).as_deref(), Some(changed));

@@ -36,6 +36,7 @@ fn set(tree: &mut Value, path: &str, value: Value) {
 }
 
 fn read(tree: &Value) -> Result<Checked, String> {
-    let configuration = Configuration::read(tree.to_string().as_bytes())?;
-    Checked::new(configuration, &["https://kubernetes.default.svc".to_owned()])
+    let configuration = Configuration::read(tree.to_string().as_bytes());
+    let own = ["https://kubernetes.default.svc".to_owned()];
+    configuration.and_then(|configuration| Checked::new(configuration, &own)).map_err(|error| error.to_string())
 }

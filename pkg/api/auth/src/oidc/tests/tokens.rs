@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::signing::Signer;
 use super::{changed, read, set};
 use crate::authn::TokenAuthenticator as _;
+use crate::oidc::FetchError;
 use crate::oidc::{Algorithm, Checked, Documents, Issuers, Options};
 
 const NOW: i64 = 1_800_000_000;
@@ -56,11 +57,11 @@ impl Site {
 
 #[async_trait]
 impl Documents for Site {
-    async fn get(&self, url: &str, _: &str) -> Result<Vec<u8>, String> {
+    async fn get(&self, url: &str, _: &str) -> Result<Vec<u8>, FetchError> {
         self.asked.lock().push(url.to_owned());
         let page = self.pages.lock().get(url).cloned();
         match page {
-            None => Err(format!("404 Not Found: {url}")),
+            None => Err(FetchError { url: url.to_owned(), why: "404 Not Found".to_owned() }),
             Some(Value::Null) => std::future::pending().await,
             Some(page) => Ok(page.to_string().into_bytes()),
         }
@@ -105,7 +106,7 @@ fn told(issuers: &Issuers, token: &str) -> String {
             verified.user.name.clone()
         }
         Ok(None) => "-".to_owned(),
-        Err(why) => why,
+        Err(why) => why.to_string(),
     }
 }
 
@@ -282,7 +283,7 @@ async fn invalid_discovery_documents_are_refused() {
     ] {
         site.publish(A, &[&key]);
         site.change(url, page.clone());
-        let why = issuers(&site, &checked(&[A])).reach().await.unwrap_err();
+        let why = issuers(&site, &checked(&[A])).reach().await.unwrap_err().to_string();
         let told = why.strip_prefix("oidc: authenticator for issuer \"https://issuer/a\" is not healthy: ").unwrap();
         assert!(told.starts_with(want), "{page}: {told}");
     }
@@ -313,8 +314,8 @@ async fn a_configuration_applies_once_its_issuers_respond() {
     let (first, second) = (key.sign("ES256", json!({}), &claims(A)), key.sign("ES256", json!({}), &claims(B)));
 
     let minute = Duration::from_secs(60);
-    let why = issuers.replace(&checked(&[B]), minute).await.unwrap_err();
-    assert!(why.contains("\"https://issuer/b\" is not healthy: 404"), "{why}");
+    let why = issuers.replace(&checked(&[B]), minute).await.unwrap_err().to_string();
+    assert!(why.contains("\"https://issuer/b\" is not healthy: Get"), "{why}");
     assert_eq!((told(&issuers, &first), told(&issuers, &second)), ("jane".to_owned(), "-".to_owned()));
 
     site.asked();

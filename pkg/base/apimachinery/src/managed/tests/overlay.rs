@@ -28,7 +28,7 @@ fn configurations_merge_and_remove_nothing() {
              .spec.list[0].atomicList",
         ),
     ] {
-        assert_eq!(over(configuration), Err(want.to_owned()));
+        assert_eq!(over(configuration).unwrap_err().to_string(), want);
     }
     let deduced = overlay(&Types, None, &json!({ "a": { "b": 1 } }), &json!({ "a": { "c": 2 } }));
     assert_eq!(deduced, Ok(json!({ "a": { "b": 1, "c": 2 } })));

@@ -1,4 +1,5 @@
 //! Attaches CSI volumes to the nodes of their pods, and detaches them when no pod there needs them any more.
+//! Follows `k8s.io/kubernetes/pkg/controller/volume/attachdetach`.
 //!
 //! Each driver's attacher does the work; it watches the VolumeAttachments that are created and deleted here. Node and
 //! controller coordinate through two lists in the node's status. A volume is first removed from `volumesAttached`, and

@@ -111,6 +111,6 @@ pub fn view(node: &Node) -> device_allocation::Node<'_> {
 
 impl Known {
     pub fn plan(&self, claims: Vec<Arc<ResourceClaim>>) -> Result<Plan, String> {
-        Plan::new(claims, |name| self.classes.get(name).cloned(), &self.expressions)
+        Plan::new(claims, |name| self.classes.get(name).cloned(), &self.expressions).map_err(|error| error.to_string())
     }
 }

@@ -1,4 +1,5 @@
 //! DynamicResources: a pod with ResourceClaims needs a node that can use the right devices.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/dynamicresources`.
 //!
 //! [`Devices`] holds the state of claims and devices, including allocations that are not written yet. Pods without
 //! claims are ignored, unless a DeviceClass stands behind one of their [`extended`] resources.

@@ -46,7 +46,7 @@ impl Allotment {
 
 impl Devices {
     /// Chooses devices on the pod's node. From now on, they are nobody else's.
-    pub fn reserve(&self, pod: &Pod, node: &Node) -> Result<Allotment, String> {
+    pub(crate) fn reserve(&self, pod: &Pod, node: &Node) -> Result<Allotment, String> {
         let known = &mut *self.0.write();
         let mut claims = known.claims_of(pod)?;
         let extended = known.extended(pod, node);

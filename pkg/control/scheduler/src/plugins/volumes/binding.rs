@@ -1,4 +1,5 @@
 //! VolumeBinding: a pod needs a node that can reach its volumes, or for which they can be created.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/volumebinding`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! NodeVolumeLimits: a node supports a limited number of volumes per CSI driver.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/nodevolumelimits`.
 
 use std::collections::HashSet;
 use std::sync::Arc;

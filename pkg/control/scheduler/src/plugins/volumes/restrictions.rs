@@ -1,4 +1,5 @@
 //! VolumeRestrictions: only one pod at a time may use a claim with the access mode `ReadWriteOncePod`.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/volumerestrictions`.
 
 use std::sync::Arc;
 

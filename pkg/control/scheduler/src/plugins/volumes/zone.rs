@@ -1,4 +1,5 @@
 //! VolumeZone: a volume with zone labels is usable only from nodes of its zone.
+//! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/volumezone`.
 
 use std::sync::Arc;
 

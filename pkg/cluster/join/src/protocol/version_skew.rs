@@ -1,6 +1,8 @@
 //! Which Kubernetes versions work together, by upstream's version skew policy: servers differ by at most one minor
 //! version, and an agent is at most three minor versions older than its servers, never newer.
 
+use super::Mismatch;
+
 const SERVER_SKEW: u32 = 1;
 const AGENT_SKEW: u32 = 3;
 
@@ -11,24 +13,18 @@ fn major_minor(version: &str) -> Option<(u32, u32)> {
 }
 
 /// Checks that a server of version `own` can join servers of version `cluster`.
-pub fn check_server(own: &str, cluster: &str) -> Result<(), String> {
+pub fn check_server(own: &str, cluster: &str) -> Result<(), Mismatch> {
     match (major_minor(own), major_minor(cluster)) {
         (Some((major, a)), Some((other, b))) if major == other && a.abs_diff(b) <= SERVER_SKEW => Ok(()),
-        _ => Err(format!(
-            "this server runs Kubernetes {own}, the cluster runs {cluster}: servers may differ by one minor version; \
-             install a matching version here, or upgrade the cluster first"
-        )),
+        _ => Err(Mismatch::ServerVersion { own: own.to_owned(), cluster: cluster.to_owned() }),
     }
 }
 
 /// Checks that an agent of version `own` can join servers of version `servers`.
-pub fn check_agent(own: &str, servers: &str) -> Result<(), String> {
+pub fn check_agent(own: &str, servers: &str) -> Result<(), Mismatch> {
     match (major_minor(own), major_minor(servers)) {
         (Some((major, a)), Some((other, b))) if major == other && a <= b && b - a <= AGENT_SKEW => Ok(()),
-        _ => Err(format!(
-            "this agent runs Kubernetes {own}, the servers run {servers}: an agent must not be newer than its servers, \
-             nor more than three minor versions older; install a matching version here, or upgrade the servers first"
-        )),
+        _ => Err(Mismatch::AgentVersion { own: own.to_owned(), servers: servers.to_owned() }),
     }
 }
 

@@ -1,6 +1,6 @@
 //! A kubelet without a cluster, for experiments: runs the static pods of a folder on a private containerd.
 //!
-//! `cargo run -p kubelet --example standalone -- <data dir> [<kubeconfig>]`; manifests go to `<data dir>/manifests`.
+//! `cargo run -p kubelet --example standalone_node -- <data dir> [<kubeconfig>]`; manifests go to `<data dir>/manifests`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -6,8 +6,8 @@ use families::{HasFamily, PerFamily};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::settings::SharedSettings;
-use crate::{CLOCK_SKEW_MAX, version_skew};
+use super::settings::SharedSettings;
+use super::{CLOCK_SKEW_MAX, Mismatch, version_skew};
 
 /// What an agent must know about the cluster. Agents keep it on disk, to start without a server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,28 +45,20 @@ impl ClusterInfo {
     }
 
     /// Checks that an agent of version `own`, whose clock shows `now`, can join.
-    ///
-    /// # Errors
-    ///
-    /// The cause and the remedy, for the user who starts the agent.
-    pub fn check_agent(&self, own: &str, now: u64) -> Result<(), String> {
+    pub fn check_agent(&self, own: &str, now: u64) -> Result<(), Mismatch> {
         let skew = now.abs_diff(self.time);
         if skew > CLOCK_SKEW_MAX {
             let side = if now > self.time { "ahead of" } else { "behind" };
-            return Err(format!(
-                "this machine's clock is {skew} s {side} the server's; set it (timedatectl set-ntp true) and try again"
-            ));
+            return Err(Mismatch::Clock { seconds: skew, side });
         }
         version_skew::check_agent(own, &self.version)
     }
 
     /// Checks an agent's own `--flannel-backend`, if it has one.
-    pub fn check_backend(&self, own: Option<&str>) -> Result<(), String> {
+    pub fn check_backend(&self, own: Option<&str>) -> Result<(), Mismatch> {
         let cluster = &self.flannel_backend;
         match own {
-            Some(own) if own != cluster => Err(format!(
-                "--flannel-backend is {own}, the cluster has {cluster}: leave it out, agents get it from the servers"
-            )),
+            Some(own) if own != cluster => Err(Mismatch::Backend { own: own.to_owned(), cluster: cluster.clone() }),
             _ => Ok(()),
         }
     }
@@ -170,7 +162,7 @@ mod tests {
             (1301, 1000, own, "301 s behind the server's"),
             (1000, 1000, "v1.38.0", "not be newer"),
         ] {
-            let error = info(time).check_agent(version, now).expect_err("refused");
+            let error = info(time).check_agent(version, now).expect_err("refused").to_string();
             assert!(error.contains(expected), "{error}");
         }
         assert!(info(0).check_backend(None).is_ok() && info(0).check_backend(Some("vxlan")).is_ok());

@@ -1,0 +1,42 @@
+//! Converts stored metadata to a message in one pass. The field owners, which are most of it, are JSON in both forms
+//! and are copied.
+
+use apimachinery::compact::{Cursor, Projection};
+
+use super::wire::{put_bytes, put_nested};
+use super::write;
+use crate::table::{Base, Container, Field, Type};
+
+/// The message of a PartialObjectMetadata, given a cursor before an object's metadata.
+pub fn partial_object_metadata(cursor: &mut Cursor<'_>) -> Option<Vec<u8>> {
+    let metadata = Type::lookup("meta.k8s.io", "v1", "PartialObjectMetadata")?.field("metadata")?;
+    let mut out = Vec::with_capacity(cursor.rest().len().min(4096));
+    field(metadata, cursor, &mut out)?;
+    Some(out)
+}
+
+/// Writes the value at the cursor. The types of metadata embed no others, so each field has one number.
+fn field(of: Field, cursor: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
+    let &[number] = of.wire() else { return None };
+    match (of.base(), of.container(), cursor.rest().first()?) {
+        (Base::Struct, Container::One, b'{') => structure(of, number, cursor, out)?,
+        (Base::Struct, Container::List, b'[') => cursor.items(|cursor| structure(of, number, cursor, out))?,
+        (Base::Any, Container::One, b'{') => {
+            let json = cursor.skip()?;
+            put_nested(out, number, |out| put_bytes(out, 1, json));
+        }
+        _ => write::field(of, number, &cursor.project(Projection::All)?, out),
+    }
+    Some(())
+}
+
+fn structure(of: Field, number: u8, cursor: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
+    let (type_, mut written) = (of.target()?, None);
+    put_nested(out, number, |out| {
+        written = cursor.fields(|cursor, name| match type_.field(std::str::from_utf8(name).ok()?) {
+            Some(known) => field(known, cursor, out),
+            None => cursor.skip().map(drop),
+        });
+    });
+    written
+}

@@ -1,0 +1,100 @@
+//! Why a join fails. Each error is one line for the user who started it: the cause and the remedy.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use client::balanced::AddressError;
+
+use crate::protocol::Mismatch;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("--server {url}: {problem}")]
+    Server { url: String, problem: ServerProblem },
+    #[error("--token: {0}")]
+    Token(TokenProblem),
+    #[error(
+        "a token is needed to join: give --token, --token-file or CORACLE_TOKEN; `coracle token create` on a server creates one"
+    )]
+    TokenNeeded,
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    #[error("response of {path}: {cause}")]
+    Response { path: &'static str, cause: serde_json::Error },
+    #[error("cannot create --data-dir {}: {cause}", .path.display())]
+    DataDir { path: PathBuf, cause: io::Error },
+    #[error("{}: {cause}", .path.display())]
+    File { path: PathBuf, cause: io::Error },
+    #[error("{} cannot be used; to join again, delete it and the node in the cluster: {cause}", .path.display())]
+    NodeKey { path: PathBuf, cause: pki::Error },
+    #[error("joining as node {node:?}: {cause}")]
+    Node { node: String, cause: Box<Self> },
+    /// A CertificateSigningRequest was denied, or has failed.
+    #[error("{0}")]
+    Denied(String),
+    #[error("the CertificateSigningRequest {0} was deleted")]
+    RequestDeleted(String),
+    #[error(
+        "the CertificateSigningRequest {0} is still pending; see `kubectl get csr` and `kubectl certificate approve`"
+    )]
+    RequestPending(String),
+    #[error("the issued certificate cannot be read")]
+    IssuedCertificate,
+    #[error("cannot watch this machine's Node")]
+    NodeWatch,
+    #[error(transparent)]
+    Api(#[from] kube::Error),
+    #[error(transparent)]
+    Keys(#[from] pki::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
+/// A problem with the server of `--server`.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerProblem {
+    #[error("{0}")]
+    Address(AddressError),
+    #[error("this is not a Coracle server")]
+    NotCoracle,
+    #[error("{0}")]
+    Refusal(String),
+    #[error("its certificate is not valid at this machine's time; set the clock (timedatectl set-ntp true)")]
+    Clock,
+    #[error("its certificate is not from the cluster that the token is for")]
+    Certificate,
+    #[error("no server answers there; is it running, and does a firewall block its port? ({0})")]
+    Unreachable(String),
+}
+
+/// A problem with the token of `--token`.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenProblem {
+    #[error("{0}")]
+    Form(pki::Error),
+    #[error("it has invalid characters")]
+    Characters,
+    #[error(
+        "it is for another cluster than --server {url} (the token has the CA hash {expected:.12}…, the server has {found:.12}…)"
+    )]
+    NotThisServer { url: String, expected: String, found: String },
+    #[error(
+        "it is for another cluster than the one that this machine belongs to; to join that one instead, \
+         remove the agent folder in --data-dir"
+    )]
+    NotThisMachine,
+    #[error("the cluster of --server {0} does not know it; it may have expired or been replaced")]
+    Unknown(String),
+    #[error("it is for agents, not servers; the server token is in server/token in the data folder of a server")]
+    ForAgents,
+}
+
+impl Error {
+    pub(crate) fn server(url: &str, problem: ServerProblem) -> Self {
+        Self::Server { url: url.to_owned(), problem }
+    }
+
+    pub(crate) fn file(path: &Path, cause: io::Error) -> Self {
+        Self::File { path: path.to_owned(), cause }
+    }
+}
