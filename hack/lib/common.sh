@@ -57,6 +57,22 @@ need_rust() {
     command -v cargo >/dev/null 2>&1 || die "cargo is not on PATH. Install Rust 1.95 or newer: https://rustup.rs"
 }
 
+# build_release PACKAGE: builds the package's program as releases have it, and prints its path.
+build_release() (
+    # Static, so that it runs on every distribution.
+    export RUSTFLAGS="-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs"
+    case $(uname -m) in
+    # Equal functions share their code. Only Rust's own linker can do that; it is the default on this architecture alone.
+    x86_64) RUSTFLAGS+=" -C link-arg=-Wl,--icf=all" ;;
+    # jemalloc runs only on pages up to the size that it was built for. ARM kernels use 4, 16 or 64 KiB.
+    aarch64) export JEMALLOC_SYS_WITH_LG_PAGE=16 ;;
+    esac
+    # For the API's /version.
+    if commit=$(git rev-parse HEAD 2>/dev/null); then export CORACLE_GIT_COMMIT=$commit; fi
+    target=$(rustc -vV | sed -n 's/^host: //p')
+    cargo build --locked --release --target "$target" -p "$1" && realpath "${CARGO_TARGET_DIR:-target}/$target/release/$1"
+)
+
 # A Python environment in build/python, for clients from the Python index.
 need_python() {
     need python3 python3-venv
