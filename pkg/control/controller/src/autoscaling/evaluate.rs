@@ -59,8 +59,8 @@ fn tolerance(spec: &HorizontalPodAutoscalerSpec) -> Tolerance {
     Tolerance { up: share(up), down: share(down) }
 }
 
-/// The requests of each pod, or of one container in each.
-fn requests(pods: &[Pod], resource: &str, container: Option<&str>) -> Result<HashMap<String, i64>, String> {
+/// The requests of each pod, or of one container in each. A pod's own request stands for those of its containers.
+pub(super) fn requests(pods: &[Pod], resource: &str, container: Option<&str>) -> Result<HashMap<String, i64>, String> {
     let of_container = |own: &Container, pod: &str| {
         let requests = own.resources.as_ref().and_then(|resources| resources.requests.as_ref());
         let request = requests.and_then(|requests| requests.get(resource));
@@ -71,6 +71,11 @@ fn requests(pods: &[Pod], resource: &str, container: Option<&str>) -> Result<Has
     let of_pod = |pod: &Pod| {
         let name = pod.metadata.name.clone().unwrap_or_default();
         let spec = pod.spec.as_ref();
+        let pod_level = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get(resource));
+        if let (Some(request), None) = (pod_level, container) {
+            let overhead = spec.and_then(|spec| spec.overhead.as_ref()?.get(resource));
+            return Ok((name, milli(request).saturating_add(overhead.map_or(0, milli))));
+        }
         let sidecars = spec.into_iter().flat_map(|spec| spec.init_containers.iter().flatten());
         let sidecars = sidecars.filter(|own| own.restart_policy.as_deref() == Some("Always"));
         let all = spec.into_iter().flat_map(|spec| &spec.containers).chain(sidecars);

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::behavior::{History, Range};
+use super::evaluate::requests;
 use super::replicas::{Sample, Samples, Target, Tolerance, by_pods, by_share, by_value};
 
 const TENTH: Tolerance = Tolerance { up: 0.1, down: 0.1 };
@@ -137,4 +138,13 @@ fn the_past_makes_changes_slower() {
         replicas
     };
     assert_eq!((grow(2, 0), grow(4, 30), grow(4, 61)), (4, 4, 6));
+}
+
+#[test]
+fn a_request_of_the_pod_stands_for_those_of_its_containers() {
+    let containers = json!([{"name": "a", "resources": {"requests": {"cpu": "100m", "memory": "1k"}}}]);
+    let spec = json!({"resources": {"requests": {"cpu": "500m"}}, "containers": containers});
+    let pods: [Pod; 1] = [serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).expect("a pod")];
+    let of = |resource, container| requests(&pods, resource, container).map(|all| all["p"]);
+    assert_eq!((of("cpu", None), of("cpu", Some("a")), of("memory", None)), (Ok(500), Ok(100), Ok(1_000_000)));
 }
