@@ -7,10 +7,10 @@ use apimachinery::decode::TypeError;
 use apimachinery::patch::MergeSchema;
 use apimachinery::{ApiResult, Object, UserInfo, field::ErrorList};
 use model::{Resource, Scale, Strategy, Subresource, Version};
+use schema::{Schema, Type};
 use serde_json::Value;
 
 use crate::resource::{Column, Functions, Row};
-use schema::{Schema, Type};
 
 /// Every built-in resource.
 pub fn resources() -> Vec<Arc<Resource>> {

@@ -1,7 +1,7 @@
 //! Walks through compact JSON, the form of stored objects, without building a tree.
 //!
-//! The server wrote the text, so nothing is validated: a skipped value is only searched for its end. Every function
-//! returns `None` for text that ends early or has white space between its tokens.
+//! The server wrote the text, so nothing is validated: a skipped value is only searched for its end. There must be
+//! no white space between tokens. Text that ends early gives `None`.
 
 use serde_json::{Map, Value};
 

@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::error::{Error, ServerProblem, TokenProblem};
-use crate::protocol::{KeysRequest, MemberRequest, SharedKeys};
 use auth::bootstrap::joining::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH};
 use client::balanced::server_address;
 use client::{Balanced, Client, Servers, raw};
 use pki::JoinToken;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::error::{Error, ServerProblem, TokenProblem};
+use crate::protocol::{KeysRequest, MemberRequest, SharedKeys};
 
 const USER_AGENT: &str = "coracle-join";
 /// How long to wait for a server that is starting, and the pause between attempts.

@@ -7,8 +7,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::error::Error;
-use crate::protocol::ClusterInfo;
 use client::{Balanced, Informers};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
@@ -16,7 +14,9 @@ use component_base::task::supervise;
 use pki::{Identity, Leaf, Sans, SignerName};
 
 use crate::cluster_client::ClusterClient;
+use crate::error::Error;
 use crate::node_certificate::NodeCertificate;
+use crate::protocol::ClusterInfo;
 use crate::serving_certificate;
 
 /// How long a start waits for servers if it can do without them.

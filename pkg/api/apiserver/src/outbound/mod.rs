@@ -21,6 +21,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use connector::Connector;
+use dial::BoxStream;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -28,8 +30,6 @@ use parking_lot::Mutex;
 use registry::Registry;
 
 use crate::http::body::BoxError;
-use connector::Connector;
-use dial::BoxStream;
 
 pub use conversion::Conversion;
 pub use dial::KubeletDialer;

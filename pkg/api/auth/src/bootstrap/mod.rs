@@ -11,9 +11,9 @@ mod roles;
 mod table;
 
 use serde_json::{Value, json};
+use table::{BindingRow, RoleRow, object, rules};
 
 use crate::rbac::Rule;
-use table::{BindingRow, RoleRow, object, rules};
 
 /// All ClusterRoles.
 pub fn cluster_roles() -> Vec<Value> {

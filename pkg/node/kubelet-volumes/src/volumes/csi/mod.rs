@@ -30,7 +30,7 @@ use kubelet_base::warn_once;
 use self::attached::Announced;
 use self::expand::must_expand;
 use self::job::Job;
-use self::places::{Data, Places, published};
+use self::places::{Data, PluginFolder, published};
 use self::source::Source;
 use super::{
     Backing, Failure, Folders, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
@@ -51,7 +51,7 @@ pub struct Csi {
     informers: Option<client::Informers>,
     objects: OnceLock<Informer<CSIDriver>>,
     folders: Folders,
-    places: Places,
+    places: PluginFolder,
     node: String,
     /// Allows one call at a time for each volume.
     turns: Turns,
@@ -208,7 +208,7 @@ impl Csi {
             informers: host.informers.clone(),
             objects: OnceLock::new(),
             folders,
-            places: Places::new(&host.root_dir),
+            places: PluginFolder::new(&host.root_dir),
             node: host.node_name.clone(),
             turns: Turns::default(),
             announced: Announced::default(),

@@ -52,9 +52,9 @@ impl Data {
 
 /// `<root>/plugins/kubernetes.io/csi`.
 #[derive(Clone, Debug)]
-pub struct Places(PathBuf);
+pub struct PluginFolder(PathBuf);
 
-impl Places {
+impl PluginFolder {
     pub fn new(root_dir: &Path) -> Self {
         Self(root_dir.join("plugins/kubernetes.io/csi"))
     }
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn names_are_upstreams() {
-        let places = Places::new(Path::new("/k"));
+        let places = PluginFolder::new(Path::new("/k"));
         let hash = "2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae";
         let staged = format!("/k/plugins/kubernetes.io/csi/d.example/{hash}");
         assert_eq!(places.staged("d.example", "foo"), PathBuf::from(staged));
