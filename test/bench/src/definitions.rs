@@ -138,8 +138,16 @@ async fn served(target: &Target, number: usize) -> anyhow::Result<()> {
         .with_context(|| format!("{path} is not served"))
 }
 
+/// Deletes the definitions, and waits until their names are free.
 pub async fn discard(target: &Target) -> anyhow::Result<()> {
-    crate::load::discard(target, &format!("{DEFINITIONS}?labelSelector=bench%3Dtrue")).await
+    let path = format!("{DEFINITIONS}?labelSelector=bench%3Dtrue");
+    crate::load::discard(target, &path).await?;
+    let (mut connection, first) = (target.connect().await?, format!("{path}&limit=1"));
+    let gone = async || {
+        let list: Value = serde_json::from_slice(&connection.call(Method::GET, &first, "").await?)?;
+        Ok(list["items"].as_array().is_none_or(Vec::is_empty))
+    };
+    until(SERVED_WITHIN, gone).await.context("the definitions are not deleted")
 }
 
 /// Creates this many definitions. Returns the time until all kinds are served and the memory they take.

@@ -143,7 +143,8 @@ fn idle(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
     for (what, program) in [("containerd (RSS)", "containerd"), ("containerd's shims (RSS)", "containerd-shim")] {
         let found = beside(pid, program)?;
         let memory = found.iter().map(|pid| rss_mb(*pid)).sum::<anyhow::Result<f64>>()?;
-        report.add(what, SERVER, memory, "MB", format!("({} processes)", found.len()));
+        // The sum of no numbers is -0.
+        report.add(what, SERVER, memory.abs(), "MB", format!("({} processes)", found.len()));
     }
     report.add("idle CPU", SERVER, cpu, "% of a core", "");
     report.add("idle disk writes", SERVER, written, "KiB/s", "");
