@@ -93,7 +93,9 @@ pub async fn all(subject: &Subject, size: Size, rows: &[Row], report: &mut Repor
         let deployments = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
         tools::all(subject, &deployments, report).await?;
         discard(target, &deployments).await?;
-        tools::other_version(subject, &namespace, report).await?;
+        let custom = definitions::in_two_versions(target, &namespace, 200).await?;
+        tools::other_version(subject, &custom, report).await?;
+        definitions::discard(target).await?;
     }
     if wanted(Row::Custom) {
         definitions::creates(subject, size, &namespace, report).await?;

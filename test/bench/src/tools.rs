@@ -10,7 +10,6 @@ use http_body_util::BodyExt as _;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::definitions;
 use crate::report::{Report, Row};
 use crate::subject::Subject;
 
@@ -109,12 +108,11 @@ async fn reads(subject: &Subject, collection: &str, report: &mut Report) -> anyh
     Ok(())
 }
 
-/// Lists custom resources in a version that is not the stored one.
-pub async fn other_version(subject: &Subject, namespace: &str, report: &mut Report) -> anyhow::Result<()> {
-    let path = definitions::in_two_versions(&subject.target, namespace, DEPLOYMENTS).await?;
-    let reads = (0..READS).map(|_| get(&path, JSON, "identity"));
+/// Lists custom resources at a path whose version is not the stored one.
+pub async fn other_version(subject: &Subject, path: &str, report: &mut Report) -> anyhow::Result<()> {
+    let reads = (0..READS).map(|_| get(path, JSON, "identity"));
     report.push(measure(subject, "200 custom resources in another version", reads).await?);
-    definitions::discard(&subject.target).await
+    Ok(())
 }
 
 /// Opens many watches at once. Each gets an event for every object, and ends after two seconds.

@@ -118,7 +118,10 @@ impl Authentication {
 
     async fn follow(&self, issuers: &Issuers) -> std::io::Result<()> {
         if let Err(why) = issuers.reach().await {
-            tracing::warn!(%why, "cannot reach every token issuer; retrying when one of its tokens is used");
+            tracing::warn!(
+                why = why.to_string(),
+                "cannot reach every token issuer; retrying when one of its tokens is used"
+            );
         }
         let Some((path, first)) = &self.file else { return std::future::pending().await };
         let mut seen = first.clone();
@@ -147,11 +150,11 @@ impl Authentication {
         let next = Configuration::read(&bytes).and_then(|next| self.configuration.successor(next, &self.own));
         match next {
             Err(error) => {
-                tracing::error!(%file, %error, "invalid authentication config; keeping the previous one");
+                tracing::error!(%file, error = error.to_string(), "invalid authentication config; keeping the previous one");
             }
             Ok(next) => {
                 if let Err(error) = issuers.replace(&next, REPLACE_LIMIT).await {
-                    tracing::error!(%file, %error, "failed to update authentication config; keeping the previous one");
+                    tracing::error!(%file, error = error.to_string(), "failed to update authentication config; keeping the previous one");
                     return false;
                 }
                 tracing::info!(%file, "reloaded authentication config");

@@ -193,11 +193,11 @@ async fn find_cluster(
         Ok(Ok(info)) => {
             // A full disk must not keep the node from starting.
             if let Err(error) = folder.save(&info) {
-                tracing::warn!(%error, "cannot save the cluster info");
+                tracing::warn!(error = error.to_string(), "cannot save the cluster info");
             }
             return Ok((cluster, info));
         }
-        Ok(Err(error)) => tracing::warn!(%error, "starting with the saved cluster info"),
+        Ok(Err(error)) => tracing::warn!(error = error.to_string(), "starting with the saved cluster info"),
         Err(_) => tracing::warn!("no server answers; starting with the saved cluster info"),
     }
     Ok((cluster, saved))

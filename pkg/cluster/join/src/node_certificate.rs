@@ -100,7 +100,7 @@ impl NodeCertificate {
                 Err(error) => {
                     tracing::warn!(
                         certificate = self.file,
-                        %error,
+                        error = error.to_string(),
                         "cannot renew a certificate, retrying"
                     );
                     if shutdown.race(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {

@@ -86,7 +86,7 @@ impl JoiningServer {
             Ok(()) => tracing::info!("the cluster accepted this server; catching up"),
             // The cluster may be waiting for this very server.
             Err(error) if storage.cluster_id().is_some() => {
-                tracing::info!(%error, "the cluster cannot confirm the membership yet");
+                tracing::info!(error = error.to_string(), "the cluster cannot confirm the membership yet");
             }
             Err(error) => return Err(error.into()),
         }
@@ -102,7 +102,7 @@ impl JoiningServer {
             let votes = storage.members().await.iter().any(|member| member.id == storage.node_id() && member.voter);
             if !votes && let Ok(Err(error)) = timeout(REPEAT_TIMEOUT, (self.request_membership)(request.clone())).await
             {
-                tracing::info!(%error, "the repeated request for membership failed");
+                tracing::info!(error = error.to_string(), "the repeated request for membership failed");
             }
         }
         Ok(self.folder.complete_join()?)

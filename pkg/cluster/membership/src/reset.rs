@@ -47,7 +47,7 @@ fn check_settings(file: &Path, own: &SharedSettings) -> Result<(), StartError> {
 /// Forgets the settings of the snapshot. Call this when the restored server has started: they may change from then on.
 pub fn forget_snapshot_settings(data_dir: &Path) {
     if let Err(error) = remove_file(&data_dir.join("server").join(SETTINGS)) {
-        tracing::warn!(%error, "cannot remove the settings of the snapshot");
+        tracing::warn!(error = error.to_string(), "cannot remove the settings of the snapshot");
     }
 }
 
@@ -84,10 +84,7 @@ pub async fn check_lineage(
     {
         Ok(cluster) => cluster,
         Err(error) => {
-            tracing::info!(
-                %error,
-                "cannot compare this server's data with the cluster of --server; starting with it"
-            );
+            tracing::info!(error, "cannot compare this server's data with the cluster of --server; starting with it");
             return Ok(());
         }
     };
