@@ -1,8 +1,10 @@
-//! Errors of evaluation.
+//! Errors of evaluation and compilation.
 
 use std::borrow::Cow;
 
+use crate::issue::Issues;
 use crate::library::text::shown;
+use crate::types::Type;
 use crate::value::Value;
 
 /// Why an evaluation has no value.
@@ -37,5 +39,26 @@ impl Failure {
     /// Whether it ends the evaluation, whatever the results of other parts.
     pub(crate) fn is_final(&self) -> bool {
         matches!(self, Self::TooCostly | Self::OutOfBudget)
+    }
+}
+
+/// Why an expression has no program, in the API server's words.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum CompileError {
+    /// Errors of syntax or types.
+    #[error("compilation failed: {0}")]
+    Issues(Issues),
+    #[error("must evaluate to {} but got {}", one_of(.wanted), .found.declared())]
+    ResultType { wanted: Vec<Type>, found: Type },
+    /// A constant in the expression has no value.
+    #[error("program instantiation failed: {0}")]
+    Constant(Failure),
+}
+
+fn one_of(types: &[Type]) -> String {
+    let names: Vec<String> = types.iter().map(Type::declared).collect();
+    match &names[..] {
+        [one] => one.clone(),
+        _ => format!("one of [{}]", names.join(" ")),
     }
 }

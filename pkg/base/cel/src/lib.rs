@@ -11,7 +11,6 @@
 
 mod ast;
 mod check;
-mod compile_error;
 mod cost;
 mod environment;
 mod failure;
@@ -31,10 +30,9 @@ mod token;
 mod types;
 mod value;
 
-pub use compile_error::CompileError;
 pub use cost::{Range, Shape};
 pub use environment::Environment;
-pub use failure::Failure;
+pub use failure::{CompileError, Failure};
 pub use issue::Issues;
 pub use library::access::{Access, Authorizer, Verdict};
 pub use parser::{is_identifier, is_reserved};

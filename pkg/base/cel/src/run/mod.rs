@@ -18,9 +18,8 @@ pub use prices::{Price, one};
 pub use variables::Variables;
 
 use crate::check::Checked;
-use crate::compile_error::CompileError;
 use crate::environment::Environment;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{CompileError, Failure, Outcome};
 use crate::types::Type;
 use crate::value::Reader;
 use crate::{Expr, with_deep_stack};
