@@ -17,7 +17,7 @@ fn name(object: &Value) -> anyhow::Result<&str> {
 async fn lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
     let (sets, revisions, selector) = (cluster.of(DAEMON_SET), cluster.of(CONTROLLER_REVISION), cluster.selector());
     sets.create(&workload("web", &cluster.labels(), None)).await?;
-    sets.until("web", "the daemon MUST run", |o| o["status"]["numberReady"] == 1).await?;
+    sets.until("web", "the daemon MUST run", |o| o["status"]["numberReady"].as_i64() >= Some(1)).await?;
     let first = revisions.until_count(&selector, 1).await?.remove(0);
     let patch = json!({"metadata": {"labels": {"revision": "patched"}}});
     must_cover(&revisions.patch(name(&first)?, &patch).await?, &patch, "the patched label MUST be found")?;

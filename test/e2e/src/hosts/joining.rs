@@ -64,6 +64,9 @@ fn bad_joins(hosts: &[Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
     let other = format!("K10{}::server:abc", "0".repeat(64));
     let elsewhere = format!("https://{}:6444", hosts[0].address);
     let agent_only = hosts[0].coracle("token create --ttl 10m")?;
+    // The cluster's own last write comes after its node is Ready.
+    let dns = "get endpointslices -n kube-system -o 'jsonpath={.items[*].endpoints[*].addresses}'";
+    k.until(LIMIT, dns, |addresses| !addresses.trim().is_empty())?;
     let before = state(&hosts[0], k)?;
     let cases: &[(String, &[&str])] = &[
         (format!("agent -s {url}"), &["--token", "coracle token create"]),
