@@ -65,9 +65,13 @@ fn a_node_is_a_peer_when_it_has_a_range_and_announced_itself() {
         (node("n", "10.42.1.0/24", &[("public-ip", "fd00::1"), full[1], full[2]]), Err("not an IPv4 address")),
         (node("n", "10.42.1.0/24", &[full[0], ("backend-type", "host-gw")]), Err("same --flannel-backend")),
     ];
+    let own = node("own", "10.42.0.0/24", &[]);
     for (node, expected) in cases {
         match (peer_of(&node, Vxlan, Family::V4).map_err(|error| error.to_string()), expected) {
-            (Err(text), Err(part)) => assert!(text.contains(part), "{text}"),
+            (Err(_), Err(part)) => {
+                let text = peers_of(&[Arc::new(node)], &own, "192.0.2.1".parse().unwrap(), Vxlan).1.concat();
+                assert!(text.contains(part) && text.contains("node n"), "{text}");
+            }
             (found, expected) => assert_eq!(found, expected.map_err(str::to_owned), "{node:?}"),
         }
     }

@@ -316,6 +316,7 @@ async fn a_configuration_applies_once_its_issuers_respond() {
     let minute = Duration::from_secs(60);
     let why = issuers.replace(&checked(&[B]), minute).await.unwrap_err().to_string();
     assert!(why.contains("\"https://issuer/b\" is not healthy: Get"), "{why}");
+    assert!(why.ends_with("/b/.well-known/openid-configuration\": 404 Not Found"), "{why}");
     assert_eq!((told(&issuers, &first), told(&issuers, &second)), ("jane".to_owned(), "-".to_owned()));
 
     site.asked();
