@@ -44,10 +44,8 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
 
     let shutdown = Shutdown::new();
     let servers = joined.connect(&shutdown)?;
-    let tls = KubeletTls {
-        identity: joined.kubelet_identity(node.ips.iter().copied().collect(), &servers, &shutdown)?,
-        client_ca: pki::tls::certs_from_pem(info.client_ca.as_bytes())?.remove(0),
-    };
+    let (identity, clients) = joined.kubelet_tls(node.ips.iter().copied().collect(), &servers, &shutdown)?;
+    let tls = KubeletTls { identity, clients };
     let clients = NodeClients {
         kubelet: servers.client("kubelet"),
         proxy: servers.client("kube-proxy"),

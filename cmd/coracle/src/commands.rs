@@ -3,6 +3,7 @@
 mod admin;
 pub mod check_config;
 pub mod installed_programs;
+pub mod keys;
 pub mod loops;
 pub mod reset;
 mod restore;

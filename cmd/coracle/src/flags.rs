@@ -13,10 +13,12 @@ pub mod authentication;
 pub mod config_file;
 mod config_values;
 pub mod joining;
+pub mod keys;
 mod lost_nodes;
 pub mod manual;
 pub mod network;
 pub mod scheduler;
+pub mod security;
 mod shared_settings;
 pub mod snapshots;
 pub mod store;
@@ -48,6 +50,10 @@ pub enum Command {
     Store(store::StoreArguments),
     /// Create, list, delete and replace join tokens
     Token(TokenArguments),
+    /// Check, replace and revoke certificates and the key of ServiceAccount tokens
+    Certificate(keys::CertificateArguments),
+    /// Encrypt Secrets in the store, and replace their key
+    SecretsEncrypt(keys::SecretsArguments),
     /// Save, list, delete and restore snapshots of the cluster
     Snapshot(SnapshotArguments),
     /// Run only the scheduler, against any API server
@@ -86,6 +92,12 @@ pub struct ServerOptions {
     #[command(flatten)]
     pub authentication: authentication::AuthenticationOptions,
     #[command(flatten)]
+    pub authorization: security::AuthorizationOptions,
+    #[command(flatten)]
+    pub audit: security::AuditOptions,
+    #[command(flatten)]
+    pub encryption: security::EncryptionOptions,
+    #[command(flatten)]
     pub network: NetworkOptions,
     #[command(flatten)]
     pub member: MemberOptions,
@@ -116,8 +128,9 @@ pub struct ServerOptions {
     pub disable_controller_manager: bool,
     /// Packaged components to leave out: dns, proxy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClass local-path),
-    /// peer-checks (this node avoids machines that it cannot reach)
-    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "ingress", "local-storage", "peer-checks", "proxy", "servicelb"], help_heading = "Parts")]
+    /// peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
+    /// and tokens on disk, to start them while no server answers)
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "ingress", "local-storage", "offline-secrets", "peer-checks", "proxy", "servicelb"], help_heading = "Parts")]
     pub disable: Vec<String>,
 }
 

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
-use crate::commands::{check_config, installed_programs, loops, reset, snapshot, status, store, token};
+use crate::commands::{check_config, installed_programs, keys, loops, reset, snapshot, status, store, token};
 use crate::flags::joining::ServerAction;
 use crate::flags::{Cli, Command, ServerOptions, config_file};
 
@@ -47,6 +47,8 @@ fn run() -> anyhow::Result<()> {
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Store(arguments) => on_runtime("warn", store::run(arguments.command)),
         Command::Token(arguments) => on_runtime("warn", token::run(arguments.command)),
+        Command::Certificate(arguments) => on_runtime("warn", keys::certificate(arguments.command)),
+        Command::SecretsEncrypt(arguments) => on_runtime("warn", keys::secrets(arguments.command)),
         Command::Scheduler(options) => on_runtime(&options.log_level.clone(), loops::scheduler(options)),
         Command::ControllerManager(options) => on_runtime(&options.run.log_level.clone(), loops::controllers(options)),
         Command::Kubectl(arguments) => installed_programs::kubectl(&arguments),

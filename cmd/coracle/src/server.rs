@@ -10,6 +10,7 @@ mod elected_loops;
 mod ingress;
 mod join_cluster;
 mod join_tokens;
+mod keys;
 mod kubeconfig;
 mod local_node;
 pub mod loops;
@@ -17,12 +18,14 @@ mod open_store;
 mod quota_usage;
 mod readiness;
 mod remove_deleted_servers;
+mod security;
 mod snapshots;
 mod store_metrics;
 mod store_report;
 mod token_signer;
 mod virtual_addresses;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backup::SnapshotKeeper;
@@ -35,8 +38,10 @@ use tokio::net::TcpListener;
 use crate::agent::components;
 use crate::agent::node::{CheckedNode, LocalNode};
 use crate::flags::ServerOptions;
+use crate::server::admit_servers::KeysApi;
 use crate::server::authentication::Authentication;
 use crate::server::context::ServerContext;
+use crate::server::security::Security;
 use crate::server::virtual_addresses::VirtualAddresses;
 use crate::system::{memory, service};
 
@@ -45,18 +50,32 @@ const MAJORITY_PATIENCE: Duration = Duration::from_secs(1);
 
 pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let started = Instant::now();
-    let Checked { authentication, node, runnable_node, listener, peer_listener } = check(&options).await?;
+    let stages = Stages::default();
+    let Checked { authentication, security, node, runnable_node, listener, peer_listener } =
+        check(&options, &stages.api).await?;
     let joining = join_cluster::begin(&options, &node.name).await?;
     let context = ServerContext::prepare(options, authentication, &node)?;
-    let stages = Stages::default();
     let accepts_servers = peer_listener.is_some();
     let storage = open_store::open(&context, peer_listener, joining).await?;
     store_metrics::register_all(&storage);
     let members = storage.member_ids().len();
     warn_if_even(members);
     let snapshots = snapshots::keeper(&context, storage.clone());
-    let server =
-        api_server::build(&context, storage.clone(), snapshots.clone(), accepts_servers, members > 1, &stages.api)?;
+    let keys = KeysApi {
+        rotations: keys::rotations(&context, storage.clone()),
+        admin: Arc::default(),
+        shutdown: stages.loops.clone(),
+    };
+    let server = api_server::build(
+        &context,
+        &security,
+        storage.clone(),
+        snapshots.clone(),
+        keys.clone(),
+        accepts_servers,
+        members > 1,
+        &stages.api,
+    )?;
     let serving = server.clone();
     stages.api.spawn(async move {
         if let Err(error) = serving.serve(listener).await {
@@ -64,12 +83,12 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
         }
     });
     // The kubeconfig must exist when the server reports that it is ready.
-    kubeconfig::write(&context)?;
+    kubeconfig::write(&context.options.api, &context.pki)?;
     server.follow_majority();
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
     let (admin, addresses) = (clients::admin(&server), VirtualAddresses::default());
     let running =
-        Running { context: &context, server: &server, storage: &storage, admin, node: &node, addresses, stages };
+        Running { context: &context, server: &server, storage: &storage, admin, keys, node: &node, addresses, stages };
     let outcome = tokio::select! {
         biased;
         signal = service::wait_for_signal() => signal,
@@ -83,6 +102,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
 /// What is known to work before the server joins a cluster or opens its store.
 struct Checked {
     authentication: Authentication,
+    security: Security,
     node: LocalNode,
     /// `None` with `--disable-agent`.
     runnable_node: Option<CheckedNode>,
@@ -91,11 +111,13 @@ struct Checked {
     peer_listener: Option<TcpListener>,
 }
 
-async fn check(options: &ServerOptions) -> anyhow::Result<Checked> {
+async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<Checked> {
     options.network.check().map_err(anyhow::Error::msg)?;
     options.store.timing()?;
-    let issuer = context::account_issuer(&options.network.cluster_domain);
-    let authentication = Authentication::read(&options.authentication, &issuer)?;
+    let authentication = Authentication::read(&options.authentication, &context::account_issuers(options))?;
+    let authentication = authentication.with_webhook(&options.authentication).await?;
+    let security = Security::read(options, shutdown).await?;
+    options.encryption.secrets_encryption_key_file.as_deref().map(pki::SecretKey::read_file).transpose()?;
     reset::check_leftovers(&options.common.data_dir, &options.shared_settings())?;
     let node = local_node::describe(options)?;
     virtual_addresses::check(options, &node).await?;
@@ -105,7 +127,7 @@ async fn check(options: &ServerOptions) -> anyhow::Result<Checked> {
     };
     let listener = api_server::listen(&options.api).await?;
     let peer_listener = open_store::listen(options).await?;
-    Ok(Checked { authentication, node, runnable_node, listener, peer_listener })
+    Ok(Checked { authentication, security, node, runnable_node, listener, peer_listener })
 }
 
 /// The parts of a server, in the order in which they stop.
@@ -125,6 +147,7 @@ struct Running<'a> {
     server: &'a apiserver::Server,
     storage: &'a Storage,
     admin: Client,
+    keys: KeysApi,
     node: &'a LocalNode,
     addresses: VirtualAddresses,
     stages: Stages,
@@ -137,7 +160,8 @@ impl Running<'_> {
         snapshots: SnapshotKeeper,
         started: Instant,
     ) -> anyhow::Result<()> {
-        let mut ready = Box::pin(readiness::reach(self.context, self.server, self.storage, started));
+        let mut ready =
+            Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
         let is_ready = tokio::select! {
             outcome = &mut ready => outcome.map(|()| true)?,
             () = tokio::time::sleep(MAJORITY_PATIENCE), if !self.storage.is_alone() => false,
@@ -147,6 +171,7 @@ impl Running<'_> {
             ready.await?;
         }
         self.start_loops(snapshots)?;
+        self.keys.admin.get_or_init(|| self.admin.clone());
         self.storage.set_unready(None);
         service::notify("READY=1");
         Ok(())
@@ -155,7 +180,7 @@ impl Running<'_> {
     /// Starts what applications need. Without a majority, it works from the last known state.
     fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
         let shutdown = &self.stages.loops;
-        self.context.certificates.keep_renewed(shutdown);
+        keys::keep_renewed(self.context, shutdown);
         memory::purge_regularly(shutdown);
         let has_routes = ingress::start(self.context, self.server, self.node, &self.stages.gateway);
         self.addresses.start(self.context, self.server, self.storage, has_routes, &self.stages.addresses);

@@ -1,5 +1,6 @@
 //! The machine and this process on it: names and addresses, free space, installed programs, systemd.
 
+pub mod data_plane;
 pub mod host_names;
 pub mod identity;
 mod interfaces;

@@ -39,8 +39,8 @@ const LAYERS: &[(u8, &[&str])] = &[
             "component-helpers",
         ],
     ),
-    (3, &["customresources", "fairness", "registry", "backup", "join", "kubelet-base"]),
-    (4, &["membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
+    (3, &["audit", "customresources", "fairness", "registry", "backup", "join", "kubelet-base"]),
+    (4, &["rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (
         5,
         &[

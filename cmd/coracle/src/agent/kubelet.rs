@@ -23,7 +23,7 @@ pub fn start(
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let (options, agent) = (&node.options, node.data_dir.join("agent"));
-    let tls = pki::tls::server_config(&tls.identity, pki::tls::roots([&tls.client_ca])?)?;
+    let (clients, tls) = (tls.clients.clone(), pki::tls::server_config(&tls.identity, tls.clients.roots().clone())?);
     let mut config = kubelet::Config::new(&node.name, agent.join("kubelet"), checked.runtime);
     config.client = Some(client);
     config.node_ips = node.ips.iter().copied().collect();
@@ -35,10 +35,15 @@ pub fn start(
     config.node_taints = checked.taints;
     config.node_shutdown = checked.shutdown;
     config.pod_network = policies.map(|gate| Arc::new(PolicyGate(gate)) as Arc<dyn PodNetwork>);
+    config.secrets = kubelet::config::Secrets { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
     config.max_pods = options.max_pods;
     config.eviction_hard = options.eviction_hard.clone();
-    config.server =
-        Some(kubelet::config::Server { address: node.bind_address, port: options.kubelet_port, tls: tls.into() });
+    config.server = Some(kubelet::config::Server {
+        address: node.bind_address,
+        port: options.kubelet_port,
+        tls: tls.into(),
+        clients,
+    });
     let stop = shutdown.clone();
     supervise_to_end("kubelet", shutdown, move || kubelet::run(config.clone(), stop.clone()));
     Ok(())

@@ -33,7 +33,7 @@ pub struct LocalNode {
 /// What the kubelet's own API presents, and the authority of its clients.
 pub struct KubeletTls {
     pub identity: pki::Identity,
-    pub client_ca: pki::CertificateDer<'static>,
+    pub clients: pki::ClientVerifier,
 }
 
 /// A node whose flags and machine passed all checks.

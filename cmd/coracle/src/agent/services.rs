@@ -9,6 +9,7 @@ use component_base::task::{supervise, supervise_to_end};
 
 use crate::agent::conditions::Conditions;
 use crate::agent::node::{LocalNode, peer_network};
+use crate::system::data_plane;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
@@ -65,7 +66,7 @@ pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions:
         resolv_conf: Path::new(RESOLV_CONF).to_owned(),
     };
     let stop = shutdown.clone();
-    supervise_to_end("dns", shutdown, move || dns::run(config.clone(), stop.clone()));
+    data_plane::start(|| supervise_to_end("dns", shutdown, move || dns::run(config.clone(), stop.clone())));
 }
 
 /// Enforces network policies, unless another CNI plugin does.

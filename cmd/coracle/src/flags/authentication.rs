@@ -1,6 +1,7 @@
 //! Flags for authentication. Names and meanings are kube-apiserver's.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 
@@ -11,6 +12,25 @@ pub struct AuthenticationOptions {
     /// anonymous access. The server reloads it when it changes
     #[arg(long, value_name = "FILE")]
     pub authentication_config: Option<PathBuf>,
+    /// Kubeconfig with the URL of a webhook that reviews tokens
+    #[arg(long, value_name = "FILE")]
+    pub authentication_token_webhook_config_file: Option<PathBuf>,
+    /// Version of the TokenReviews for that webhook
+    #[arg(long, value_name = "VERSION", default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
+    pub authentication_token_webhook_version: String,
+    /// How long its answers are kept; at least a second
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = super::security::parse_lifetime)]
+    pub authentication_token_webhook_cache_ttl: Duration,
+    /// Issuer of ServiceAccount tokens, the same on every server; may be repeated. The first one is in new tokens. Tokens of
+    /// the others, and of the default, stay valid [default: https://kubernetes.default.svc.CLUSTER-DOMAIN]
+    #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub service_account_issuer: Vec<String>,
+    /// Address of the public keys in the issuer's discovery document [default: /openid/v1/jwks of this server]
+    #[arg(long, value_name = "URL")]
+    pub service_account_jwks_uri: Option<String>,
+    /// Audiences for which the API server accepts tokens; new tokens get all of them [default: the issuers]
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    pub api_audiences: Vec<String>,
     #[command(flatten)]
     pub oidc: OidcOptions,
 }

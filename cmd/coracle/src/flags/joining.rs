@@ -32,8 +32,9 @@ pub struct AgentOptions {
     /// IP address for the kubelet API to listen on
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED), help_heading = "Node")]
     pub bind_address: IpAddr,
-    /// Packaged components to leave out: dns, proxy, peer-checks (this node avoids machines that it cannot reach)
-    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "peer-checks", "proxy"], help_heading = "Parts")]
+    /// Packaged components to leave out: dns, proxy, peer-checks (this node avoids machines that it cannot reach),
+    /// offline-secrets (this node keeps its pods' Secrets on disk, for a boot without a server)
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "offline-secrets", "peer-checks", "proxy"], help_heading = "Parts")]
     pub disable: Vec<String>,
 }
 

@@ -1,6 +1,6 @@
 //! The API for machines that join, and for commands about servers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use apimachinery::{ApiError, ApiResult};
 use apiserver::Joining;
@@ -8,11 +8,13 @@ use async_trait::async_trait;
 use auth::authn::join_token;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
 use join::protocol::{ClusterInfo, ClusterInfoResponse, SharedSettings};
 use membership::members::Known;
 use membership::{Error, Members};
 use registry::Registry;
+use rotation::Rotations;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use storage::{Member, Storage};
@@ -20,17 +22,33 @@ use storage::{Member, Storage};
 use crate::server::context::ServerContext;
 use crate::server::store_report;
 
+/// What the API needs to replace keys.
+#[derive(Clone)]
+pub struct KeysApi {
+    pub rotations: Rotations,
+    /// The server's own client, once it has started.
+    pub admin: Arc<OnceLock<client::Client>>,
+    pub shutdown: Shutdown,
+}
+
 pub struct JoinApi {
+    keys: KeysApi,
     members: Members,
     registry: Arc<Registry>,
-    /// Except for the time.
+    /// Except for the time and the authorities.
     cluster: ClusterInfo,
     virtual_addresses: SharedSettings,
 }
 
 impl JoinApi {
     /// `accepts_servers`: this server listens on its peer port.
-    pub fn new(context: &ServerContext, storage: Storage, registry: Arc<Registry>, accepts_servers: bool) -> Self {
+    pub fn new(
+        context: &ServerContext,
+        storage: Storage,
+        registry: Arc<Registry>,
+        keys: KeysApi,
+        accepts_servers: bool,
+    ) -> Self {
         let (options, pki) = (&context.options, context.pki.clone());
         let network = &options.network;
         let ranges = network.ranges();
@@ -39,7 +57,9 @@ impl JoinApi {
             secondary: ranges.secondary().cloned(),
             cluster_domain: network.cluster_domain.clone(),
             flannel_backend: options.node.flannel_backend().to_owned(),
-            client_ca: pki.client_ca().cert_pem(),
+            client_ca: String::new(),
+            server_ca: String::new(),
+            admin_epoch: String::new(),
             version: component_base::version::KUBERNETES.to_owned(),
             time: 0,
         };
@@ -50,7 +70,7 @@ impl JoinApi {
             peer_port: options.member.peer_port,
             listens: accepts_servers,
         };
-        Self { members, registry, cluster, virtual_addresses: options.virtual_addresses.settings() }
+        Self { keys, members, registry, cluster, virtual_addresses: options.virtual_addresses.settings() }
     }
 
     fn storage(&self) -> &Storage {
@@ -102,7 +122,14 @@ impl Joining for JoinApi {
     }
 
     fn config(&self) -> Value {
-        let cluster = ClusterInfo { time: SystemClock.wall().as_secs(), ..self.cluster.clone() };
+        let pki = &self.members.pki;
+        let cluster = ClusterInfo {
+            client_ca: pki.roots(pki::Ca::Client).to_pem(),
+            server_ca: pki.roots(pki::Ca::Server).to_pem(),
+            admin_epoch: pki.keys().admin_epoch().to_owned(),
+            time: SystemClock.wall().as_secs(),
+            ..self.cluster.clone()
+        };
         let response = ClusterInfoResponse {
             cluster,
             lineage: self.members.lineage(),
@@ -151,6 +178,18 @@ impl Joining for JoinApi {
 
     async fn store(&self) -> ApiResult<Value> {
         Ok(store_report::all_members(self.storage()).await)
+    }
+
+    async fn keys(&self) -> ApiResult<Value> {
+        Ok(json!(self.keys.rotations.report().await))
+    }
+
+    fn rotate(&self, request: &Value) -> ApiResult<()> {
+        let KeysApi { rotations, admin, shutdown } = &self.keys;
+        let admin = admin.get().cloned().ok_or_else(|| ApiError::service_unavailable("the server is starting"))?;
+        rotations
+            .begin(parse(request)?, admin, shutdown)
+            .map_err(|error| ApiError::new(409, "Conflict", error.to_string()))
     }
 
     fn store_problem(&self) -> Option<String> {

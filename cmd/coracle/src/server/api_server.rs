@@ -11,8 +11,9 @@ use storage::Storage;
 use tokio::net::TcpListener;
 
 use crate::flags::{ApiOptions, NetworkOptions};
-use crate::server::admit_servers::JoinApi;
+use crate::server::admit_servers::{JoinApi, KeysApi};
 use crate::server::context::ServerContext;
+use crate::server::security::Security;
 use crate::server::snapshots::SnapshotApi;
 
 pub async fn listen(options: &ApiOptions) -> anyhow::Result<TcpListener> {
@@ -31,32 +32,31 @@ pub async fn listen(options: &ApiOptions) -> anyhow::Result<TcpListener> {
 /// `accepts_servers`: this server listens on its peer port. `has_others`: the cluster has other servers.
 pub fn build(
     context: &ServerContext,
+    security: &Security,
     storage: Storage,
     snapshots: SnapshotKeeper,
+    keys: KeysApi,
     accepts_servers: bool,
     has_others: bool,
     shutdown: &Shutdown,
 ) -> anyhow::Result<apiserver::Server> {
     let registry = build_registry(&context.options.network, &context.options.api, storage.clone())?;
-    let joining = JoinApi::new(context, storage, registry.clone(), accepts_servers);
+    let joining = JoinApi::new(context, storage, registry.clone(), keys, accepts_servers);
     let policy = Arc::new(auth::rbac::Policy::default());
     let node_graph = Arc::new(auth::node::NodeGraph::default());
-    let authorizer = Arc::new(auth::authz::Union(vec![
-        Arc::new(auth::authz::PrivilegedGroups::default()),
-        Arc::new(auth::node::NodeAuthorizer::new(node_graph.clone())),
-        policy.clone(),
-    ]));
+    let authorizer = security.authorizer(Arc::new(auth::node::NodeAuthorizer::new(node_graph.clone())), policy.clone());
+
     let pki = &context.pki;
-    let server_ca = pki::tls::roots([pki.server_ca().cert()])?;
+    let server_ca = pki.roots(pki::Ca::Server);
     let kubelet_tls = Arc::new(pki::tls::client_config(server_ca, Some(context.certificates.kubelet_client()))?);
     let on_pod_network = !context.options.disable_agent;
     let outbound = apiserver::Outbound::new(registry.clone(), kubelet_tls.clone(), on_pod_network);
     let issuer = Arc::new(context.token_issuer());
     let lister = Arc::new(apiserver::reader::TokenLister(registry.clone()));
     let tokens = context.authentication.tokens(&issuer, lister, outbound.clone(), shutdown);
-    let authenticator = context.authentication.authenticator(pki.client_ca().cert(), tokens.clone())?;
-    let tolerations = context.options.tolerations.plugin();
-    let admission = Arc::new(apiserver::ChainHook::whole(&registry, authorizer.clone(), outbound, tolerations));
+    let authenticator = context.authentication.authenticator(pki.client_verifier(), tokens.clone());
+    let admission =
+        Arc::new(apiserver::ChainHook::whole(&registry, authorizer.clone(), outbound, security.admission.clone())?);
 
     let config = apiserver::Config {
         registry,
@@ -66,14 +66,13 @@ pub fn build(
         node_graph,
         tokens,
         issuer,
+        jwks_uri: context.options.authentication.service_account_jwks_uri.clone(),
         admission,
+        auditor: security.auditor.clone(),
         tls: Arc::new(pki.server_config()?),
         kubelet_tls,
         on_pod_network,
-        client_authorities: apiserver::ClientAuthorities {
-            client_ca: pki.client_ca().cert_pem(),
-            request_header_ca: pki.request_header_ca().cert_pem(),
-        },
+        client_authorities: apiserver::ClientAuthorities::of(pki),
         advertise_address: context.advertised(),
         name: context.node_name.clone(),
         one_of_several: has_others,

@@ -14,13 +14,15 @@ use auth::oidc::{
     Algorithm, Checked, ClaimMappings, ClaimOrExpression, ClaimValidationRule, Configuration, Issuer, Issuers,
     JwtAuthenticator, Options,
 };
+use auth::webhook::{Endpoint, TokenWebhook};
 use component_base::Shutdown;
 use component_base::clock::SystemClock;
 use component_base::task::supervise;
 use component_base::watcher::FolderWatcher;
-use pki::CertificateDer;
+use pki::ClientVerifier;
 
 use crate::flags::authentication::{AuthenticationOptions, OidcOptions};
+use crate::server::security;
 
 /// Paths that need no credentials unless the configuration says otherwise.
 const ANONYMOUS_PATHS: &[&str] = &["/livez", "/readyz", "/healthz", "/version", AUTHORITY_PATH];
@@ -36,19 +38,21 @@ pub struct Authentication {
     algorithms: Vec<Algorithm>,
     /// The configuration file, with its contents when it was last read.
     file: Option<(PathBuf, Vec<u8>)>,
-    /// The issuer of ServiceAccount tokens.
+    /// The issuers of ServiceAccount tokens.
     own: Vec<String>,
+    /// The token webhook with its version, and how long its answers are kept.
+    webhook: Option<(Arc<dyn Endpoint>, String, Duration)>,
 }
 
 impl Authentication {
-    /// Reads and checks the configuration. `own` is the issuer of this cluster's tokens.
-    pub fn read(options: &AuthenticationOptions, own: &str) -> anyhow::Result<Self> {
-        let own = vec![own.to_owned()];
+    /// Reads and checks the configuration. `own` has the issuers of this cluster's tokens.
+    pub fn read(options: &AuthenticationOptions, own: &[String]) -> anyhow::Result<Self> {
+        let own = own.to_vec();
         let invalid = |why: auth::oidc::ConfigurationError| anyhow!("invalid authentication configuration: {why}");
         let Some(path) = &options.authentication_config else {
             let (configuration, algorithms) = of_flags(&options.oidc)?;
             let configuration = Checked::new(configuration, &own).map_err(invalid)?;
-            return Ok(Self { configuration, algorithms, file: None, own });
+            return Ok(Self { configuration, algorithms, file: None, own, webhook: None });
         };
         if options.oidc != OidcOptions::default() {
             bail!("authentication-config file and oidc-* flags are mutually exclusive");
@@ -57,7 +61,22 @@ impl Authentication {
         let bytes = read(path).with_context(named)?;
         let configuration = Configuration::read(&bytes).with_context(named)?;
         let configuration = Checked::new(configuration, &own).map_err(invalid).with_context(named)?;
-        Ok(Self { configuration, algorithms: Algorithm::ALL.to_vec(), file: Some((path.clone(), bytes)), own })
+        Ok(Self {
+            configuration,
+            algorithms: Algorithm::ALL.to_vec(),
+            file: Some((path.clone(), bytes)),
+            own,
+            webhook: None,
+        })
+    }
+
+    /// Adds the token webhook, if the flags name one.
+    pub async fn with_webhook(self, options: &AuthenticationOptions) -> anyhow::Result<Self> {
+        let file = options.authentication_token_webhook_config_file.as_deref();
+        let endpoint = security::webhook("authentication-token-webhook-config-file", file).await?;
+        let (version, lifetime) =
+            (options.authentication_token_webhook_version.clone(), options.authentication_token_webhook_cache_ttl);
+        Ok(Self { webhook: endpoint.map(|endpoint| (endpoint, version, lifetime)), ..self })
     }
 
     /// The authenticators of bearer tokens. ServiceAccounts come first, as most requests have their tokens.
@@ -69,7 +88,7 @@ impl Authentication {
         shutdown: &Shutdown,
     ) -> Arc<BearerToken> {
         let clock = Arc::new(SystemClock);
-        let verifier = auth::token::Verifier::new(accounts, Vec::new(), lister.clone(), clock.clone());
+        let verifier = auth::token::Verifier::new(accounts, lister.clone(), clock.clone());
         let options = Options {
             audiences: accounts.audiences().to_vec(),
             algorithms: self.algorithms.clone(),
@@ -79,21 +98,21 @@ impl Authentication {
         let issuers = Arc::new(Issuers::new(options, &self.configuration));
         self.keep(issuers.clone(), shutdown);
         let bootstrap = BootstrapTokens::new(lister.clone(), clock);
-        Arc::new(BearerToken(vec![Arc::new(verifier), issuers, Arc::new(bootstrap), Arc::new(JoinTokens(lister))]))
+        let mut readers =
+            BearerToken(vec![Arc::new(verifier), issuers, Arc::new(bootstrap), Arc::new(JoinTokens(lister))]);
+        if let Some((endpoint, version, lifetime)) = &self.webhook {
+            readers.0.push(Arc::new(TokenWebhook::new(endpoint.clone(), version, accounts.audiences(), *lifetime)));
+        }
+        Arc::new(readers)
     }
 
-    /// Authenticates clients by certificates of `client_ca` and by tokens.
-    pub fn authenticator(
-        &self,
-        client_ca: &CertificateDer<'static>,
-        tokens: Arc<BearerToken>,
-    ) -> anyhow::Result<Arc<dyn Authenticator>> {
-        let certificates = X509::new(pki::ClientVerifier::new(pki::tls::roots([client_ca])?)?);
-        let known = Union(vec![Arc::new(certificates), tokens]);
-        Ok(Arc::new(match self.anonymous_paths() {
+    /// Authenticates clients by certificates and by tokens.
+    pub fn authenticator(&self, clients: ClientVerifier, tokens: Arc<BearerToken>) -> Arc<dyn Authenticator> {
+        let known = Union(vec![Arc::new(X509::new(clients)), tokens]);
+        Arc::new(match self.anonymous_paths() {
             Some(paths) => Anonymous::only_on(known, &paths),
             None => Anonymous::everywhere(known),
-        }))
+        })
     }
 
     /// The paths that need no credentials; `None` if RBAC alone decides.
@@ -289,11 +308,11 @@ mod tests {
             (&[ISSUER[0], ISSUER[1], "--oidc-ca-file=/nonexistent"], "--oidc-ca-file /nonexistent: No such file"),
         ];
         for (flags, expected) in cases {
-            let error = Authentication::read(&options(flags), OWN).err().expect("refused");
+            let error = Authentication::read(&options(flags), &[OWN.to_owned()]).err().expect("refused");
             let text = format!("{error:#}");
             assert!(text.contains(expected), "{flags:?}: {text}");
         }
-        assert!(Authentication::read(&options(&[]), OWN).is_ok());
+        assert!(Authentication::read(&options(&[]), &[OWN.to_owned()]).is_ok());
     }
 
     #[test]
@@ -304,7 +323,8 @@ mod tests {
             );
             let configuration = Configuration::read(text.as_bytes()).expect("a good file");
             let configuration = Checked::new(configuration, &[]).expect("a good configuration");
-            let read = Authentication { configuration, algorithms: Vec::new(), file: None, own: Vec::new() };
+            let read =
+                Authentication { configuration, algorithms: Vec::new(), file: None, own: Vec::new(), webhook: None };
             read.anonymous_paths().map(|paths| paths.join(" "))
         };
         assert_eq!(paths("null").as_deref(), Some("/livez /readyz /healthz /version /cacerts"));

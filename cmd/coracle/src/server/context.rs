@@ -16,7 +16,7 @@ use crate::agent::node::LocalNode;
 use crate::flags::ServerOptions;
 use crate::server::authentication::Authentication;
 
-const TOKEN_FILE: &str = "server/token";
+pub const TOKEN_FILE: &str = "server/token";
 
 pub struct ServerContext {
     pub options: Arc<ServerOptions>,
@@ -42,7 +42,11 @@ impl ServerContext {
         std::fs::set_permissions(data_dir, std::fs::Permissions::from_mode(0o700))
             .with_context(|| format!("--data-dir {}", data_dir.display()))?;
         let api_server = api_server_names(&options, node);
-        let pki = Pki::load_or_create(&data_dir.join("server/tls"), &api_server)?;
+        let key_file = options.encryption.secrets_encryption_key_file.as_deref();
+        let pki = Pki::load_with_key_file(&data_dir.join("server/tls"), &api_server, key_file)?;
+        if options.member.server.is_none() && !data_dir.join("server/db").exists() {
+            encrypt_new_cluster(&pki)?;
+        }
         let kubelet = Sans {
             hostnames: vec![node.name.clone(), "localhost".into()],
             ips: node.ips.iter().copied().chain([IpAddr::from([127, 0, 0, 1])]).collect(),
@@ -87,19 +91,38 @@ impl ServerContext {
     /// not know which entries after its last checkpoint are committed.
     pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
         let folder = self.options.common.data_dir.join("server/last-known").join(component);
-        Informers::new(client, shutdown.clone()).saved_in(folder)
+        Informers::new(client, shutdown.clone()).saved_in(folder).encrypted_with(self.pki.secret_keys())
     }
 
     /// Signs tokens of ServiceAccounts.
     pub fn token_issuer(&self) -> auth::token::Issuer {
-        let issuer = account_issuer(&self.options.network.cluster_domain);
-        auth::token::Issuer::new(self.pki.service_account_key().clone(), &issuer, &[&issuer], Arc::new(SystemClock))
+        let (issuers, given) = (account_issuers(&self.options), &self.options.authentication.api_audiences);
+        let audiences: Vec<&str> = if given.is_empty() { &issuers } else { given }.iter().map(String::as_str).collect();
+        let issuer = auth::token::Issuer::new(self.pki.service_keys(), &issuers[0], &audiences, Arc::new(SystemClock));
+        issuer.also_known_as(&issuers[1..])
     }
 }
 
-/// The issuer, and default audience, of ServiceAccount tokens.
-pub fn account_issuer(cluster_domain: &str) -> String {
-    format!("https://kubernetes.default.svc.{cluster_domain}")
+/// The issuers, and default audiences, of ServiceAccount tokens. The first one signs. The default is always among them,
+/// so that running pods keep their access when another is set.
+pub fn account_issuers(options: &ServerOptions) -> Vec<String> {
+    let default = format!("https://kubernetes.default.svc.{}", options.network.cluster_domain);
+    let mut issuers = options.authentication.service_account_issuer.clone();
+    if !issuers.contains(&default) {
+        issuers.push(default);
+    }
+    issuers
+}
+
+/// Gives a new cluster its key for Secrets, before the store has any.
+fn encrypt_new_cluster(pki: &Pki) -> Result<(), pki::Error> {
+    if pki.keys().secrets_key().is_some() {
+        return Ok(());
+    }
+    let own = pki.newest_own_key()?;
+    pki.install(
+        &pki.keys().after(|keys| keys.prepare_secrets_key(own.as_ref()).and_then(|()| keys.switch_secrets_key()))?,
+    )
 }
 
 fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::Options {

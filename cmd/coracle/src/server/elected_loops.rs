@@ -43,26 +43,42 @@ pub fn start(
             client_for: Some(clients::for_controllers(server)),
             cluster_cidr: options.network.cluster_cidr,
             node_grace: options.monitor.node_monitor_grace_period,
-            root_ca_pem: context.pki.server_ca().cert_pem(),
+            root_ca_pem: String::new(),
             identity,
-            signers: Some(signers(context)),
+            signers: None,
             token_signer: Some(token_signer(context.token_issuer())),
             local_storage: local_storage(options)?,
             load_balancer: load_balancer(options),
         };
-        let start = move |timings, stop: &Shutdown| vec![loops::start_controllers(controllers.clone(), timings, stop)];
+        let (pki, names) = (context.pki.clone(), context.api_server_names.clone());
+        let start = move |timings, stop: &Shutdown| {
+            vec![stop.spawn(run_controllers(controllers.clone(), pki.clone(), names.clone(), timings, stop.clone()))]
+        };
         lease_timings::run_loops(admin, has_others, apiserver::SERVER_LEASES, shutdown, start);
     }
     Ok(())
 }
 
-/// The authorities that sign certificates, and the names that no node may get.
-fn signers(context: &ServerContext) -> controller::Signers {
-    let pki::Options { hostnames, ips } = context.api_server_names.clone();
-    controller::Signers {
-        client_ca: context.pki.client_ca().clone(),
-        server_ca: context.pki.server_ca().clone(),
-        reserved: pki::Sans { hostnames, ips },
+/// Runs the controllers with the current authorities, and starts them again when those change. No node may get a
+/// certificate for `reserved`.
+async fn run_controllers(
+    controllers: loops::Controllers,
+    pki: pki::Pki,
+    reserved: pki::Options,
+    timings: Timings,
+    stop: Shutdown,
+) {
+    let roots = pki.roots(pki::Ca::Server);
+    while !stop.is_triggered() {
+        let (mut changes, run) = (roots.changes(), stop.child());
+        let reserved = pki::Sans { hostnames: reserved.hostnames.clone(), ips: reserved.ips.clone() };
+        let signers = controller::Signers { client_ca: pki.client_ca(), server_ca: pki.server_ca(), reserved };
+        let current = loops::Controllers { root_ca_pem: roots.to_pem(), signers: Some(signers), ..controllers.clone() };
+        let running = loops::start_controllers(current, timings, &run);
+        stop.race(changes.changed()).await;
+        run.trigger();
+        // It logs its own failures.
+        let _ = running.await;
     }
 }
 

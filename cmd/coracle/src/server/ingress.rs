@@ -9,6 +9,7 @@ use crate::agent::node::LocalNode;
 use crate::server::clients;
 use crate::server::context::ServerContext;
 use crate::server::elected_loops::is_disabled;
+use crate::system::data_plane;
 
 /// Starts the gateway, and returns whether it has its routes. It needs the pod network, so a server without a node has
 /// none.
@@ -31,13 +32,17 @@ pub fn start(
         informers: context.saved_informers("gateway", clients::gateway(server), shutdown),
         address: options.api.bind_address,
         node: node.name.clone(),
+        pod_ranges: match node.options.flannel_backend() {
+            "none" => Vec::new(),
+            _ => node.network.cluster_cidr.iter().copied().collect(),
+        },
         has_pool: !options.virtual_addresses.load_balancer_addresses.is_empty(),
         virtual_address: options.virtual_addresses.vip,
         peers: node.peers.clone(),
         has_detour: true,
         has_routes,
     };
-    supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone()));
+    data_plane::start(|| supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone())));
     receiver
 }
 

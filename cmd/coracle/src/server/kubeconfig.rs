@@ -4,17 +4,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::Context as _;
-use pki::{Kubeconfig, UserAuth};
+use pki::{Ca, Kubeconfig, Pki, UserAuth};
 
-use crate::server::context::ServerContext;
+use crate::flags::ApiOptions;
 
-pub fn write(context: &ServerContext) -> anyhow::Result<()> {
-    let api = &context.options.api;
-    let leaf = context.pki.client_leaf("client-admin", "system:admin", &["system:masters"])?;
+pub fn write(api: &ApiOptions, pki: &Pki) -> anyhow::Result<()> {
+    let leaf = pki.admin_leaf()?;
     let host = if api.bind_address.is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { api.bind_address };
     let text = Kubeconfig {
         server: &format!("https://{}", SocketAddr::new(host, api.https_listen_port)),
-        ca_pem: &context.pki.server_ca().cert_pem(),
+        ca_pem: &pki.roots(Ca::Server).to_pem(),
         cluster: "coracle",
         user: "coracle-admin",
         auth: UserAuth::Certificate(&leaf),

@@ -33,10 +33,7 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
 
 /// The kubelet's certificate is issued here, without a request to the cluster: this server would sign it anyway.
 pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
-    KubeletTls {
-        identity: context.certificates.kubelet_serving().clone(),
-        client_ca: context.pki.client_ca().cert().clone(),
-    }
+    KubeletTls { identity: context.certificates.kubelet_serving().clone(), clients: context.pki.client_verifier() }
 }
 
 /// Labels the node with its role until shutdown. NodeRestriction forbids nodes to do that, so the server does it as

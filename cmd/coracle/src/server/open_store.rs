@@ -49,6 +49,7 @@ pub async fn open(
             client: Arc::new(client),
         });
     }
+    config.encryption = storage::Encryption { prefix: registry::SECRET_KEYS, keys: context.pki.secret_keys() };
     config.join = joining.is_some();
     config.timing = options.store.timing()?;
     config.version = store_report::version();

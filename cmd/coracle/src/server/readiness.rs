@@ -8,7 +8,7 @@ use membership::{removal, reset, wait_for_others};
 use storage::Storage;
 
 use crate::server::context::ServerContext;
-use crate::server::{clients, join_tokens};
+use crate::server::{clients, join_tokens, keys};
 
 /// The pause after a write that failed because the majority was lost again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -18,9 +18,17 @@ pub async fn reach(
     context: &ServerContext,
     server: &apiserver::Server,
     storage: &Storage,
+    rotations: &rotation::Rotations,
     started: Instant,
 ) -> anyhow::Result<()> {
     wait_for_others(storage).await?;
+    // Servers that are down delay the answer, so the start waits for it only if a key is missing.
+    let rotations = rotations.clone();
+    let catching_up = tokio::spawn(async move { rotations.catch_up().await });
+    if keys::check_secrets(&context.pki, storage).is_err() {
+        catching_up.await?;
+        keys::check_secrets(&context.pki, storage)?;
+    }
     while let Err(error) = server.start().await {
         wait_to_retry(storage, Some(error.code()), anyhow!("{error}")).await?;
     }

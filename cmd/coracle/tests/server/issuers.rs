@@ -95,12 +95,13 @@ fn answer(stream: TcpStream, tls: &Arc<ServerConfig>, url: &str, key: &Mutex<Key
     let mut line = String::new();
     stream.read_line(&mut line)?;
     let body = if line.contains("/.well-known/openid-configuration ") {
-        json!({ "issuer": url, "jwks_uri": format!("{url}/keys") })
+        json!({ "issuer": url, "jwks_uri": format!("{url}/moved") })
     } else {
         auth::token::jwks(&[verifying(&key.lock().unwrap())])
     };
     let (status, body) = match () {
-        () if line.contains("/away/") => (format!("302 Found\r\nLocation: {url}/keys"), String::new()),
+        () if line.contains("/away/") => (format!("302 Found\r\nLocation: {url}/away/again"), String::new()),
+        () if line.contains("/moved ") => (format!("302 Found\r\nLocation: {url}/keys"), String::new()),
         () if line.contains("/large/") => ("200 OK".to_owned(), " ".repeat(2 << 20)),
         () => ("200 OK".to_owned(), body.to_string()),
     };
@@ -175,17 +176,14 @@ async fn people_of_another_issuer_are_let_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn issuers_that_send_elsewhere_or_too_much_are_named() {
+async fn issuers_that_redirect_in_circles_or_send_too_much_are_named() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join(CONFIG), "authentication-config: authentication.yaml\n").unwrap();
     Issuer::start().configure(&folder.path().join("authentication.yaml"), &["/away", "/large"], "");
     let mut server = Server::start(folder.path(), &folder.path().join("data"));
     server.client(folder.path()).await;
     let started = Instant::now();
-    for wanted in [
-        "/away/.well-known/openid-configuration\\\": 302 Found",
-        "/large/.well-known/openid-configuration\\\": length limit",
-    ] {
+    for wanted in ["stopped after 10 redirects", "/large/.well-known/openid-configuration\\\": length limit"] {
         while !std::fs::read_to_string(folder.path().join("log")).unwrap().contains(wanted) {
             assert!(started.elapsed() < PATIENCE, "{}", std::fs::read_to_string(folder.path().join("log")).unwrap());
             std::thread::sleep(Duration::from_millis(50));

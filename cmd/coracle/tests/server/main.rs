@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed expectation is what a test is for")]
 
+mod encryption;
 mod issuers;
 mod programs;
 mod ready;
 mod released;
 mod running;
 mod scheduling;
+mod security;

@@ -19,7 +19,7 @@ const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const RELEASES: [&str; 2] = ["v1.tar.zst", "v1-93dd8ba.tar.zst"];
 
 /// Unpacks the files of a release.
-fn unpacked(release: &str) -> TempDir {
+pub fn unpacked(release: &str) -> TempDir {
     let folder = TempDir::new().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../test/released").join(release);
     let archive = zstd::decode_all(File::open(archive).unwrap()).unwrap();

@@ -1,5 +1,6 @@
 //! The request that admission decides about.
 
+use apimachinery::annotate::Annotate;
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, GroupResource, GroupVersionKind, GroupVersionResource, UserInfo};
 use serde_json::Value;
@@ -58,6 +59,8 @@ pub struct Attributes<'a> {
     pub versions: &'a dyn Versions,
     /// Adds a text for a Warning header.
     pub warn: &'a (dyn Fn(String) + Send + Sync),
+    /// Set if the request is audited.
+    pub annotations: Option<&'a dyn Annotate>,
 }
 
 impl std::fmt::Debug for Attributes<'_> {
@@ -70,6 +73,13 @@ impl std::fmt::Debug for Attributes<'_> {
 impl Attributes<'_> {
     pub fn group_resource(&self) -> GroupResource {
         GroupResource::new(self.group, self.resource)
+    }
+
+    /// Adds an annotation to the audit event, if there is one.
+    pub fn annotate(&self, key: impl std::fmt::Display, value: impl FnOnce() -> String) {
+        if let Some(annotations) = self.annotations {
+            annotations.annotate(key.to_string(), value());
+        }
     }
 
     /// The resource and kind that the client requested.

@@ -11,14 +11,14 @@ use crate::plugins;
 use crate::quota::{Charge, ResourceQuota};
 use crate::reader::{Authorizer, Reader};
 use crate::reinvocation::Reinvocation;
+use crate::settings::{OPTIONAL, Settings, SettingsError};
 
 /// Dependencies and settings of the plugins.
 #[derive(Clone)]
 pub struct Config {
     pub reader: Arc<dyn Reader>,
     pub authorizer: Arc<dyn Authorizer>,
-    /// Names of disabled plugins.
-    pub disabled: Vec<String>,
+    pub settings: Settings,
 }
 
 /// The admission chain of a server. The first error ends the request.
@@ -32,17 +32,18 @@ pub struct Chain {
 
 impl Chain {
     pub fn new(config: Config) -> Self {
-        let Config { reader, authorizer, disabled } = config;
+        let Config { reader, authorizer, settings } = config;
         let r = || reader.clone();
-        let all: Vec<Box<dyn Plugin>> = vec![
+        let mut all: Vec<Box<dyn Plugin>> = vec![
             Box::new(plugins::NamespaceLifecycle::new(r())),
             Box::new(plugins::LimitRanger::new(r())),
             Box::new(plugins::ServiceAccount::new(r())),
             Box::new(plugins::NodeRestriction::new(r(), authorizer.clone())),
             Box::new(plugins::TaintNodesByCondition),
-            Box::new(plugins::PodSecurity::new(r())),
+            Box::new(plugins::AlwaysPullImages),
+            Box::new(plugins::PodSecurity::new(r()).with(settings.pod_security.clone())),
             Box::new(plugins::Priority::new(r())),
-            Box::new(plugins::DefaultTolerationSeconds::default()),
+            Box::new(settings.tolerations),
             Box::new(plugins::DefaultStorageClass::new(r())),
             Box::new(plugins::StorageObjectInUseProtection),
             Box::new(plugins::PersistentVolumeClaimResize::new(r())),
@@ -52,24 +53,25 @@ impl Chain {
             Box::new(plugins::ClusterTrustBundleAttest::new(authorizer.clone())),
             Box::new(plugins::CertificateSubjectRestriction),
             Box::new(plugins::DefaultIngressClass::new(r())),
+            Box::new(plugins::DenyServiceExternalIps),
             Box::new(plugins::PodTopologyLabels::new(r())),
             Box::new(plugins::NodeDeclaredFeatureValidator(r())),
             Box::new(plugins::PodResizeValidator(r())),
             Box::new(plugins::ResourceClaimStatus(authorizer)),
         ];
-        let enabled = |name: &str| !disabled.iter().any(|d| d == name);
+        all.extend(settings.event_limits.clone().map(|limits| Box::new(plugins::EventRateLimit::new(limits)) as _));
+        let enabled = |name: &str| settings.runs(name);
         let quota = enabled(ResourceQuota::NAME).then(|| ResourceQuota::new(r()));
         let plugins = all.into_iter().filter(|p| enabled(p.name())).collect();
         Self { reader, plugins, extensions: Vec::new(), quota }
     }
 
-    /// Replaces the built-in plugin of the same name by one with other settings.
-    #[must_use]
-    pub fn with_plugin(mut self, plugin: impl Plugin + 'static) -> Self {
-        if let Some(place) = self.plugins.iter_mut().find(|built_in| built_in.name() == plugin.name()) {
-            *place = Box::new(plugin);
-        }
-        self
+    /// Like [`Self::new`], but refuses settings that name unknown plugins or contradict each other.
+    pub fn checked(config: Config) -> Result<Self, SettingsError> {
+        let mut known = Self::new(Config { settings: Settings::default(), ..config.clone() }).names();
+        known.extend(OPTIONAL);
+        config.settings.check(known)?;
+        Ok(Self::new(config))
     }
 
     /// Appends a webhook or policy engine.
@@ -83,6 +85,20 @@ impl Chain {
     pub fn names(&self) -> Vec<&'static str> {
         let quota = self.quota.iter().map(|_| ResourceQuota::NAME);
         self.plugins.iter().map(|p| p.name()).chain(quota).collect()
+    }
+
+    /// Whether the cluster has any webhook or bound policy. Unlike plugins, they may read every field of an object.
+    pub fn has_users_rules(&self) -> bool {
+        static RESOURCES: std::sync::LazyLock<[apimachinery::GroupResource; 4]> = std::sync::LazyLock::new(|| {
+            [
+                "mutatingwebhookconfigurations",
+                "validatingwebhookconfigurations",
+                "mutatingadmissionpolicybindings",
+                "validatingadmissionpolicybindings",
+            ]
+            .map(|plural| apimachinery::GroupResource::new("admissionregistration.k8s.io", plural))
+        });
+        RESOURCES.iter().any(|resource| !self.reader.list(resource, "").is_empty())
     }
 
     /// The first pass: plugins, policies and webhooks change the object.

@@ -20,7 +20,11 @@ fn chain(disabled: &[&str]) -> Chain {
                "spec": {"limits": [{"type": "Container", "default": {"cpu": "1"}, "defaultRequest": {"cpu": "1"}}]}}),
     ]);
     let disabled = disabled.iter().map(|d| (*d).to_owned()).collect();
-    Chain::new(Config { reader: world, authorizer: Arc::new(Allow(&[])), disabled })
+    Chain::new(Config {
+        reader: world,
+        authorizer: Arc::new(Allow(&[])),
+        settings: Settings { disabled, ..Settings::default() },
+    })
 }
 
 #[test]
@@ -136,7 +140,7 @@ async fn a_refusal_is_checked_against_the_newest_state() {
     let cases = [(Some(namespace("ns")), Ok(())), (Some(namespace("other")), Err(404)), (None, Err(503))];
     for (news, expected) in cases {
         let reader = Arc::new(Behind(World::default(), news));
-        let chain = Chain::new(Config { reader, authorizer: Arc::new(Allow(&[])), disabled: Vec::new() });
+        let chain = Chain::new(Config { reader, authorizer: Arc::new(Allow(&[])), settings: Default::default() });
         let mut secret = json!({"metadata": {"name": "s"}});
         let create = ask(Operation::Create, "", "secrets").in_namespace("ns");
         let outcome = chain.mutate(&create.attributes(), Some(&mut secret), None).await;

@@ -19,6 +19,7 @@ mod reader;
 mod reinvocation;
 pub mod request;
 pub mod resources;
+pub mod settings;
 #[cfg(test)]
 mod testing;
 mod versions;

@@ -32,6 +32,11 @@ impl Reinvocation {
         !self.second || self.due.contains(id)
     }
 
+    /// 0 in the first pass, 1 in the second.
+    pub fn round(&self) -> usize {
+        self.second.into()
+    }
+
     /// Ends the first pass.
     pub(crate) fn end(&mut self, object: &Value) {
         self.left = (!self.asked.is_empty()).then(|| object.clone());

@@ -1,6 +1,6 @@
 //! The description of a request for webhooks and expressions.
 
-use apimachinery::{GroupVersionKind, GroupVersionResource, UserInfo};
+use apimachinery::{GroupVersionKind, GroupVersionResource};
 use serde_json::{Map, Value, json};
 
 use crate::Attributes;
@@ -17,7 +17,7 @@ pub fn describe(a: &Attributes<'_>, served: &Served) -> Map<String, Value> {
     put("requestKind", kind(&asked.kind));
     put("requestResource", resource(&asked.resource));
     put("operation", a.operation.name().into());
-    put("userInfo", user(a.user));
+    put("userInfo", a.user.to_value());
     put("dryRun", a.dry_run.into());
     put("options", (a.options)());
     let texts = [
@@ -38,19 +38,4 @@ fn kind(kind: &GroupVersionKind) -> Value {
 
 fn resource(resource: &GroupVersionResource) -> Value {
     json!({"group": resource.group, "version": resource.version, "resource": resource.resource})
-}
-
-fn user(user: &UserInfo) -> Value {
-    let mut info = Map::new();
-    for (name, text) in [("username", &user.name), ("uid", &user.uid)].into_iter().filter(|(_, text)| !text.is_empty())
-    {
-        info.insert(name.to_owned(), text.as_str().into());
-    }
-    if !user.groups.is_empty() {
-        info.insert("groups".to_owned(), json!(user.groups));
-    }
-    if !user.extra.is_empty() {
-        info.insert("extra".to_owned(), json!(user.extra));
-    }
-    info.into()
 }

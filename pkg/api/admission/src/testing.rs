@@ -143,6 +143,7 @@ impl Ask {
             options: &|| Value::Null,
             versions: &OneVersion,
             warn: &|_| {},
+            annotations: None,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Validates the `conditions` of a status, whose type is `meta/v1` `Condition`.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_qualified_name, regex_error};
 use serde_json::Value;
 
@@ -12,10 +13,11 @@ const MESSAGE_MAX: usize = 32 * 1024;
 
 /// Checks a list of conditions; `path` is the list itself.
 pub fn validate(errors: &mut ErrorList, path: &Path, conditions: &[Value]) {
+    let is_repeated = repeats(conditions.iter().map(|item| item.text("type")));
     for (i, condition) in conditions.iter().enumerate() {
         let at = path.index(i);
         let kind = condition.text("type");
-        if conditions[..i].iter().any(|c| c.text("type") == kind) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at.child("type"), kind));
         }
         one(errors, &at, condition);

@@ -58,10 +58,10 @@ fn config(pki: &Pki, storage: storage::Storage, secure_port: u16) -> Outcome<Con
     let service_address = services.first_address();
     let registry = Registry::new(registry::Options { storage, resources: apis::resources(), services })?;
     let clock = Arc::new(SystemClock);
-    let issuer = Arc::new(Issuer::new(pki.service_account_key().clone(), DEFAULT_ISSUER, &[], clock.clone()));
-    let verifier = Verifier::new(&issuer, Vec::new(), Arc::new(TokenLister(registry.clone())), clock);
+    let issuer = Arc::new(Issuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], clock.clone()));
+    let verifier = Verifier::new(&issuer, Arc::new(TokenLister(registry.clone())), clock);
     let tokens = Arc::new(BearerToken(vec![Arc::new(verifier)]));
-    let certificates = X509::new(pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()])?)?);
+    let certificates = X509::new(pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()])?));
     let known = Union(vec![Arc::new(certificates) as Arc<dyn Authenticator>, tokens.clone()]);
     let policy = Arc::new(Policy::default());
     let node_graph = Arc::new(NodeGraph::default());
@@ -73,7 +73,7 @@ fn config(pki: &Pki, storage: storage::Storage, secure_port: u16) -> Outcome<Con
     let kubelet_leaf = pki.client_leaf("kubelet-client", "system:kube-apiserver", &["system:masters"])?;
     let kubelet_tls = Arc::new(pki.client_config(&kubelet_leaf)?);
     let outbound = Outbound::new(registry.clone(), kubelet_tls.clone(), true);
-    let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()));
+    let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default())?);
     Ok(Config {
         registry,
         authenticator: Arc::new(Anonymous::only_on(known, &["/livez", "/readyz", "/healthz", "/version"])),
@@ -86,7 +86,9 @@ fn config(pki: &Pki, storage: storage::Storage, secure_port: u16) -> Outcome<Con
         tls: Arc::new(pki.server_config()?),
         kubelet_tls,
         on_pod_network: true,
-        client_authorities: apiserver::ClientAuthorities::default(),
+        client_authorities: apiserver::ClientAuthorities::of(pki),
+        auditor: None,
+        jwks_uri: None,
         advertise_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
         secure_port,
         service_address,

@@ -29,7 +29,7 @@ impl Server {
     }
 
     /// Sets the client certificate for aggregated API servers. They trust the user headers of a certificate that the
-    /// authority in `client_authorities.request_header_ca` signed.
+    /// authority in `client_authorities.request_header` signed.
     #[must_use]
     pub fn fronting(self, identity: pki::Identity) -> Self {
         self.0.aggregation.outbound.identify(identity);

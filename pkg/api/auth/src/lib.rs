@@ -14,5 +14,6 @@ pub mod node;
 pub mod oidc;
 pub mod rbac;
 pub mod token;
+pub mod webhook;
 
 pub use attributes::Attributes;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
+use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use apimachinery::{ApiError, ApiResult, Object};
 use serde_json::Value;
 
@@ -61,10 +62,38 @@ impl Conversion {
         let Ok([mut new]) = <[Object; 1]>::try_from(converted) else {
             return Err(refused(format!("returned {count} objects, expected 1")));
         };
+        check_type(&new, object, api_version).map_err(|why| refused(format!("returned invalid object: {why}")))?;
         keep_identity(&mut new, object).map_err(|why| refused(format!("returned invalid metadata: {why}")))?;
         *object = new;
         Ok(())
     }
+}
+
+fn check_type(new: &Object, old: &Object, api_version: &str) -> Result<(), String> {
+    if new.api_version() != api_version {
+        return Err(format!("invalid groupVersion (expected {api_version}, received {})", new.api_version()));
+    }
+    if new.kind() != old.kind() {
+        return Err(format!("invalid kind (expected {}, received {})", old.kind(), new.kind()));
+    }
+    Ok(())
+}
+
+/// Checks the labels or annotations that a webhook has changed.
+fn check_texts(field: &str, texts: &Value) -> Result<(), String> {
+    let Some(map) = texts.as_object() else { return Err(format!("invalid metadata.{field} in converted object")) };
+    if let Some((key, _)) = map.iter().find(|(_, value)| !value.is_string()) {
+        return Err(format!("metadata.{field}[{key}] must be a string"));
+    }
+    let is_label = field == "labels";
+    for (key, value) in map {
+        let mut faults = is_qualified_name(&if is_label { key.clone() } else { key.to_lowercase() });
+        faults.extend(value.as_str().filter(|_| is_label).map(is_valid_label_value).unwrap_or_default());
+        if let Some(why) = faults.first() {
+            return Err(format!("metadata.{field}: Invalid value: {key:?}: {why}"));
+        }
+    }
+    Ok(())
 }
 
 /// Restores the metadata, except for labels and annotations, which a webhook may change.
@@ -80,7 +109,11 @@ fn keep_identity(new: &mut Object, old: &Object) -> Result<(), String> {
     let mut metadata = old.at("metadata").cloned().unwrap_or_default();
     for (field, value) in changed {
         match value.filter(|value| !value.is_null()) {
-            Some(value) => object_mut(&mut metadata).insert(field.to_owned(), value),
+            Some(value) if metadata.get(field) == Some(&value) => None,
+            Some(value) => {
+                check_texts(field, &value)?;
+                object_mut(&mut metadata).insert(field.to_owned(), value)
+            }
             None => object_mut(&mut metadata).remove(field),
         };
     }

@@ -163,7 +163,11 @@ impl Strategy for Custom {
     }
 
     fn convert(&self, object: &mut Object, api_version: &str) -> ApiResult<()> {
-        self.conversion.convert(object, api_version)
+        self.conversion.convert(object, api_version)?;
+        if matches!(self.conversion, Conversion::Webhook { .. }) {
+            self.prune(self.schema(object), object).map_err(apimachinery::ApiError::internal)?;
+        }
+        Ok(())
     }
 
     fn cells(&self, version: &Version, object: &Object, now: i64) -> Vec<Value> {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use apimachinery::annotate::Annotate;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, UserInfo};
 use async_trait::async_trait;
@@ -32,10 +33,21 @@ pub struct Call<'a> {
     pub user: &'a UserInfo,
     /// The owner of the fields that the caller sets: `fieldManager`, or the client's name.
     pub field_manager: &'a str,
+    pub stated: Stated<'a>,
     pub dry_run: bool,
     pub admission: &'a dyn AdmissionHook,
     /// Texts for Warning headers.
     pub warnings: Mutex<Vec<String>>,
+}
+
+/// The parts of a request that only admission needs.
+#[derive(Clone, Copy, Default)]
+pub struct Stated<'a> {
+    /// The options as the client gave them.
+    pub field_manager: &'a str,
+    pub field_validation: &'a str,
+    /// Set if the request is audited.
+    pub annotations: Option<&'a dyn Annotate>,
 }
 
 impl Call<'_> {
@@ -65,7 +77,7 @@ impl Call<'_> {
     }
 
     /// Like [`Self::review`], for an object of another kind than the resource's (Binding, Scale, Eviction).
-    pub(crate) fn review_as<'r>(&'r self, operation: Operation, kind: GroupVersionKind) -> Review<'r> {
+    pub fn review_as<'r>(&'r self, operation: Operation, kind: GroupVersionKind) -> Review<'r> {
         Review { call: self, operation, name: self.name, kind: Some(kind), deletion: None }
     }
 }
@@ -117,6 +129,10 @@ pub trait AdmissionHook: Send + Sync {
     async fn mutate(&self, review: &Review<'_>, object: Option<&mut Value>, old: Option<&Value>) -> ApiResult<()>;
     /// Checks the final object. Only quotas come after this.
     async fn validate(&self, review: &Review<'_>, object: Option<&Value>, old: Option<&Value>) -> ApiResult<()>;
+    /// Whether a new object needs its `managedFields` for admission.
+    fn reads_managed_fields(&self) -> bool {
+        false
+    }
     /// Returns the quota changes for an object. Called again if a quota has changed before the commit.
     async fn charge(&self, _: &Review<'_>, _object: &Value, _old: Option<&Value>) -> ApiResult<Charge> {
         Ok(Charge::default())
@@ -174,9 +190,10 @@ impl crate::Registry {
         (seen.revision().get().to_string() == quota.resource_version()).then_some(Companion { seen, object })
     }
 
-    /// Runs admission for an object that is returned but not stored: a TokenRequest.
+    /// Runs admission for an object that is not stored itself: a TokenRequest, an Eviction or a Binding.
     pub async fn admit_create(&self, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) -> ApiResult<()> {
-        call.admission.mutate(&call.review_as(Operation::Create, kind.clone()), Some(object), None).await?;
-        call.admission.validate(&call.review_as(Operation::Create, kind.clone()), Some(object), None).await
+        let review = call.review_as(Operation::Create, kind.clone());
+        call.admission.mutate(&review, Some(object), None).await?;
+        call.admission.validate(&review, Some(object), None).await
     }
 }

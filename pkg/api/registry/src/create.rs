@@ -2,7 +2,7 @@
 
 use apimachinery::managed::Ordered;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::{ApiError, ApiResult};
+use apimachinery::{ApiError, ApiResult, size};
 use bytes::Bytes;
 use model::Resource;
 use serde_json::Value;
@@ -26,8 +26,7 @@ pub(crate) enum Ownership {
 /// An object that is ready to be stored.
 ///
 /// The `managedFields` of a new object are kept as text beside it: to build a tree that is serialized once and dropped
-/// would take a tenth of the time of a pod's creation. Plugins therefore do not see the `managedFields` of a new
-/// object; one that sets them replaces the list.
+/// would take a tenth of the time of a pod's creation. The tree is built only for webhooks and policies.
 pub(crate) struct Prepared {
     pub object: Value,
     /// `managedFields` as JSON text, unless they are in the object.
@@ -96,10 +95,18 @@ impl Registry {
         }
         forms::to_judged(call, &mut object)?;
         strategy.default(&mut object);
+        size::check(&object, None)?;
         let mut managed_fields = match ownership {
             Ownership::Writer => self.own_created(call, &mut object),
             Ownership::Settled => None,
         };
+        let is_shown = call.admission.reads_managed_fields();
+        let show = |object: &mut Value, text: Option<&str>| {
+            if let Some(text) = text.filter(|_| is_shown) {
+                managed::put(object, serde_json::from_str(text).ok());
+            }
+        };
+        show(&mut object, managed_fields.as_deref());
         let name = object.name().to_owned();
         let review = call.review(Operation::Create, &name);
         call.admission.mutate(&review, Some(&mut object), None).await?;
@@ -112,7 +119,9 @@ impl Registry {
             None => {}
         }
         metadata::dedup_owners(call, &mut object, Seen::AfterAdmission);
+        metadata::settle_namespace(call, &mut object)?;
         strategy.default(&mut object);
+        size::check(&object, None)?;
         metadata::fill_system_fields(&mut object);
         metadata::tidy(&mut object);
         if generated && object.name().is_empty() {
@@ -136,8 +145,10 @@ impl Registry {
         for text in warnings {
             call.warn(text);
         }
+        show(&mut object, managed_fields.as_deref());
         let review = call.review(Operation::Create, object.name());
         call.admission.validate(&review, Some(&object), None).await?;
+        managed::take(&mut object);
         // Last, as upstream: a client that may not create the object learns that first.
         if object.resource_version().parse::<u64>().is_ok_and(|version| version != 0) {
             return Err(ApiError::new(500, "", "resourceVersion should not be set on objects to be created"));

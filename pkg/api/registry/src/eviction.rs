@@ -3,11 +3,11 @@
 use apimachinery::labels::LabelSelector;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::status::{Cause, Details};
-use apimachinery::{ApiError, ApiResult, GroupVersionKind};
+use apimachinery::{ApiError, ApiResult};
 use serde_json::{Value, json};
 use storage::{NewObject, StoredObject};
 
-use crate::call::{Call, DeleteOptions, Operation};
+use crate::call::{Call, DeleteOptions, NoAdmission};
 use crate::delete::readable;
 use crate::errors::flatten;
 use crate::pods::set_condition;
@@ -20,15 +20,12 @@ const DISRUPTED_PODS_MAX: usize = 2000;
 const ATTEMPTS: u32 = 20;
 
 impl Registry {
-    /// Evicts the pod that `call` names, if its disruption budget allows.
-    pub async fn evict(&self, call: &Call<'_>, eviction: &Value, options: &DeleteOptions) -> ApiResult<()> {
+    /// Evicts the pod that `call` names, if its disruption budget allows. The caller has the Eviction admitted first;
+    /// admission does not see the deletion.
+    pub async fn evict(&self, call: &Call<'_>, options: &DeleteOptions) -> ApiResult<()> {
         if options.only_unreadable {
             return Err(readable(call));
         }
-        let kind = GroupVersionKind::new("policy", "v1", "Eviction");
-        let mut body = eviction.clone();
-        call.admission.mutate(&call.review_as(Operation::Create, kind.clone()), Some(&mut body), None).await?;
-        call.admission.validate(&call.review_as(Operation::Create, kind), Some(&body), None).await?;
         for attempt in 1.. {
             match self.evict_as_seen(call, options).await {
                 // The pod has changed since the check: check again.
@@ -48,7 +45,8 @@ impl Registry {
             // If it becomes ready in the meantime, its budget applies.
             options.resource_version = Some(pod.resource_version().to_owned());
         }
-        let deletion = Call { subresource: "", warnings: std::sync::Mutex::default(), ..*call };
+        let deletion =
+            Call { subresource: "", admission: &NoAdmission, warnings: std::sync::Mutex::default(), ..*call };
         let mark = |pod: &mut Value| {
             set_condition(
                 pod,

@@ -59,6 +59,9 @@ pub fn shown(resource: &Resource, namespace: &str, name: &str) -> String {
 /// stop.
 pub const VITAL: [&str; 2] = ["/registry/coordination.k8s.io/leases/", "/registry/core/nodes/"];
 
+/// The start of the keys of Secrets.
+pub const SECRETS: &str = "/registry/core/secrets/";
+
 fn push_root(key: &mut String, group: &str, plural: &str) {
     key.push_str("/registry/");
     key.push_str(group);

@@ -42,9 +42,9 @@ use storage::Storage;
 pub use storage::StoredObject;
 
 pub use attributes::Selection;
-pub use call::{AdmissionHook, Call, Charge, DeleteOptions, NoAdmission, Operation, Propagation, Review};
+pub use call::{AdmissionHook, Call, Charge, DeleteOptions, NoAdmission, Operation, Propagation, Review, Stated};
 pub use delete::Deleted;
-pub use keys::{VITAL as VITAL_KEYS, split as split_key};
+pub use keys::{SECRETS as SECRET_KEYS, VITAL as VITAL_KEYS, split as split_key};
 pub use list::{ListError, ListPage, ListQuery, ResourceVersionMatch};
 pub use managed::{Application, Check};
 pub use pods::set_condition;
@@ -136,6 +136,11 @@ impl Registry {
     pub fn get(&self, resource: &Resource, namespace: &str, name: &str) -> ApiResult<StoredObject> {
         let stored = self.storage.get(&keys::object(resource, namespace, name));
         forms::current(resource, stored.ok_or_else(|| ApiError::not_found(&resource.group_resource(), name))?)
+    }
+
+    /// The stored text of an object, in whichever form it was written.
+    pub fn stored_text(&self, resource: &Resource, namespace: &str, name: &str) -> Option<bytes::Bytes> {
+        self.storage.get(&keys::object(resource, namespace, name)).map(|stored| stored.body().clone())
     }
 
     /// The current state of an object as a tree; `None` if there is no such resource or object. For callers in this

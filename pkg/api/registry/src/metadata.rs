@@ -1,5 +1,7 @@
 //! Rules for `metadata` that apply to all kinds.
 
+use std::collections::HashSet;
+
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::validation;
@@ -70,16 +72,15 @@ pub enum Seen {
 pub fn dedup_owners(call: &Call<'_>, object: &mut Value, seen: Seen) {
     let owners = object.get_mut("metadata").and_then(|metadata| metadata.get_mut("ownerReferences"));
     let Some(Value::Array(owners)) = owners else { return };
-    let mut kept: Vec<Value> = Vec::with_capacity(owners.len());
-    let mut twice = Vec::new();
-    for owner in owners.drain(..) {
-        if kept.contains(&owner) {
-            twice.push(owner.str_at("uid").to_owned());
-        } else {
-            kept.push(owner);
-        }
+    if owners.len() < 2 {
+        return;
     }
-    *owners = kept;
+    let (mut known, mut twice) = (HashSet::new(), Vec::new());
+    owners.retain(|owner| {
+        let is_new = known.insert(owner.to_string());
+        twice.extend((!is_new).then(|| owner.str_at("uid").to_owned()));
+        is_new
+    });
     if twice.is_empty() {
         return;
     }
@@ -183,7 +184,7 @@ pub fn validate_update(new: &Value, old: &Value) -> ErrorList {
 }
 
 fn validate_no_new_finalizers(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let before = old.finalizers();
+    let before: HashSet<&str> = old.finalizers().into_iter().collect();
     let added: Vec<&str> = new.finalizers().into_iter().filter(|f| !before.contains(f)).collect();
     if !added.is_empty() {
         let list: Vec<String> = added.iter().map(|f| format!("{f:?}")).collect();
@@ -232,6 +233,8 @@ fn validate_finalizers(resource: &Resource, object: &Value, path: &Path, errors:
     }
 }
 
+const OWNERS_SHOWN_MAX: usize = 10;
+
 /// Like upstream's, the path does not say which owner is invalid.
 fn validate_owners(object: &Value, path: &Path, errors: &mut ErrorList) {
     let owners = object.array_at("metadata/ownerReferences");
@@ -257,7 +260,13 @@ fn validate_owners(object: &Value, path: &Path, errors: &mut ErrorList) {
             let why = format!(
                 "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {text}"
             );
-            errors.push(Error::invalid(path, owners.to_vec(), why));
+            // Upstream shows the whole list each time, which takes quadratic memory.
+            let shown = if errors.is_empty() || owners.len() <= OWNERS_SHOWN_MAX {
+                owners
+            } else {
+                std::slice::from_ref(owner)
+            };
+            errors.push(Error::invalid(path, shown.to_vec(), why));
         } else {
             controller = Some(text);
         }

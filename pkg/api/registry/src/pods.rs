@@ -5,23 +5,19 @@ use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, field};
 use serde_json::{Value, json};
 use storage::{NewObject, StoredObject};
 
-use crate::call::{Call, Operation};
+use crate::call::Call;
 use crate::errors::flatten;
 use crate::errors::{check_precondition, check_uid, from_storage};
 use crate::{Registry, attributes, keys, metadata};
 
 impl Registry {
-    /// Assigns a pod to the node in `binding`. `call` is for `pods`, with the pod's name.
+    /// Assigns a pod to the node in `binding`. `call` is for `pods`, with the pod's name. The caller has
+    /// the Binding admitted first.
     pub async fn bind(&self, call: &Call<'_>, binding: &Value) -> ApiResult<()> {
         validate(call, binding)?;
-        let kind = GroupVersionKind::new("", "v1", "Binding");
-        let mut body = binding.clone();
-        call.admission.mutate(&call.review_as(Operation::Create, kind.clone()), Some(&mut body), None).await?;
-        call.admission.validate(&call.review_as(Operation::Create, kind), Some(&body), None).await?;
         let key = keys::object(call.resource, call.namespace, call.name);
-        let body = &body;
         let update = |current: Option<StoredObject>| {
-            let next = bind_once(call, body, current);
+            let next = bind_once(call, binding, current);
             Box::pin(std::future::ready(next)) as futures::future::BoxFuture<'_, _>
         };
         self.storage.guaranteed_update(&key, update).await.map(drop).map_err(flatten)
@@ -74,7 +70,7 @@ fn bind_once(call: &Call<'_>, binding: &Value, current: Option<StoredObject>) ->
             merged.extend(added.iter().map(|(key, value)| (key.clone(), value.clone())));
         }
     }
-    let scheduled = json!({ "type": "PodScheduled", "status": "True", "observedGeneration": pod.generation() });
+    let scheduled = json!({ "type": "PodScheduled", "status": "True", "lastProbeTime": null, "observedGeneration": pod.generation() });
     set_condition(&mut pod, scheduled);
     if call.dry_run {
         return Ok(storage::Change::Keep);

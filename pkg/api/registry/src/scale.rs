@@ -1,14 +1,17 @@
 //! `scale`: one small object for every kind with replicas.
 
+use std::sync::{Mutex, PoisonError};
+
 use apimachinery::labels::LabelSelector;
 use apimachinery::managed::{Entry, FieldSet, Filter, Managers, Path, Versions};
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::patch::{MergeSchema, TypeId};
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
+use async_trait::async_trait;
 use model::{Found, Scale};
 use serde_json::{Value, json};
 
-use crate::call::Call;
+use crate::call::{AdmissionHook, Call, Operation, Review};
 use crate::errors::check_uid;
 use crate::update::Change;
 use crate::{Registry, Written, managed, metadata};
@@ -23,23 +26,25 @@ impl Registry {
 
     /// Changes the number of replicas through a Scale object. Returns the new Scale.
     pub async fn update_scale(&self, call: &Call<'_>, change: Change<'_>) -> ApiResult<Value> {
+        let admission = ScaleAdmission { call, asked: Mutex::default() };
         let apply = |mut parent: Value| -> ApiResult<Value> {
-            let (wanted, owners) = self.wanted(call, change, &parent)?;
-            check(call, &wanted, &parent)?;
-            put(&mut parent, &call.version.scale.replicas, wanted.i64_at("spec/replicas").unwrap_or(0).into());
+            let (wanted, current, owners) = self.wanted(call, change, &parent)?;
+            metadata::check_name(call, &wanted)?;
+            set_replicas(call, &mut parent, &wanted);
             managed::put(&mut parent, owners);
+            *admission.asked.lock().unwrap_or_else(PoisonError::into_inner) = (wanted, current);
             Ok(parent)
         };
-        // The parent is written as through its main endpoint, with its strategy and admission.
-        let parent = Call { subresource: "", warnings: std::sync::Mutex::default(), ..*call };
+        // The parent is written with the strategy of its main endpoint.
+        let parent = Call { subresource: "", admission: &admission, warnings: Mutex::default(), ..*call };
         let Written { body, .. } = self.update(&parent, Change::Settled(&apply)).await?;
         let mut stored: Value = serde_json::from_slice(&body).map_err(ApiError::internal)?;
         call.resource.to_version(&mut stored, call.version.name)?;
         Ok(view(&stored, &call.version.scale))
     }
 
-    /// Returns the new Scale, and the new `managedFields` of the parent.
-    fn wanted(&self, call: &Call<'_>, change: Change<'_>, parent: &Value) -> ApiResult<(Value, Option<Value>)> {
+    /// Returns the new Scale, the current one, and the new `managedFields` of the parent.
+    fn wanted(&self, call: &Call<'_>, change: Change<'_>, parent: &Value) -> ApiResult<(Value, Value, Option<Value>)> {
         let mut current = view(parent, &call.version.scale);
         let owners = ScaleOwners::of(parent, &call.version.scale);
         managed::put(&mut current, owners.in_scale());
@@ -62,9 +67,40 @@ impl Registry {
             let list = managed::changed_by(&ScaleKind, call, API_VERSION, &current, &wanted);
             managed::put(&mut wanted, list);
         }
-        let owners = owners.in_parent(parent.api_version(), managed::take(&mut wanted).as_ref());
-        Ok((wanted, owners))
+        let owners = owners.in_parent(parent.api_version(), wanted.at("metadata/managedFields"));
+        Ok((wanted, current, owners))
     }
+}
+
+/// Shows the write of the parent to admission as that of a Scale, so that rules for `deployments/scale` apply, and those
+/// for `deployments` do not.
+struct ScaleAdmission<'a> {
+    call: &'a Call<'a>,
+    /// The client's Scale and the current one, of this attempt.
+    asked: Mutex<(Value, Value)>,
+}
+
+#[async_trait]
+impl AdmissionHook for ScaleAdmission<'_> {
+    async fn mutate(&self, _: &Review<'_>, parent: Option<&mut Value>, old: Option<&Value>) -> ApiResult<()> {
+        let (Some(parent), Some(old)) = (parent, old) else { return Ok(()) };
+        let (mut wanted, current) = std::mem::take(&mut *self.asked.lock().unwrap_or_else(PoisonError::into_inner));
+        metadata::settle_namespace(self.call, &mut wanted)?;
+        let review = self.call.review_as(Operation::Update, kind());
+        self.call.admission.mutate(&review, Some(&mut wanted), Some(&current)).await?;
+        check(self.call, &wanted, old)?;
+        set_replicas(self.call, parent, &wanted);
+        Ok(())
+    }
+
+    async fn validate(&self, _: &Review<'_>, parent: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
+        let [new, old] = [parent, old].map(|parent| parent.map(|parent| view(parent, &self.call.version.scale)));
+        self.call.admission.validate(&self.call.review_as(Operation::Update, kind()), new.as_ref(), old.as_ref()).await
+    }
+}
+
+fn set_replicas(call: &Call<'_>, parent: &mut Value, scale: &Value) {
+    put(parent, &call.version.scale.replicas, scale.i64_at("spec/replicas").unwrap_or(0).into());
 }
 
 const API_VERSION: &str = "autoscaling/v1";
@@ -158,7 +194,6 @@ fn check(call: &Call<'_>, scale: &Value, parent: &Value) -> ApiResult<()> {
         let error = field::Error::invalid(&path, replicas, "must be greater than or equal to 0");
         return Err(ApiError::invalid(&kind, call.name, &vec![error]));
     }
-    metadata::check_name(call, scale)?;
     check_uid(call, scale, parent)?;
     let version = scale.resource_version();
     if !version.is_empty() && version != parent.resource_version() {

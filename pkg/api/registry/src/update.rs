@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::{ApiError, ApiResult, GroupVersionKind};
+use apimachinery::{ApiError, ApiResult, GroupVersionKind, size};
 use bytes::Bytes;
 use model::SubresourceUpdate;
 use serde_json::Value;
@@ -164,6 +164,8 @@ impl Registry {
         metadata::check_name(call, &object)?;
         metadata::dedup_owners(call, &mut object, Seen::InRequest);
         let mut built = self.prepare_create(call, object, false, ownership).await?;
+        // The key has the name of the path, whatever a webhook has set.
+        metadata::check_name(call, &built.object)?;
         attempt.created = true;
         attempt.charged = self.charge(&call.review(Operation::Create, call.name), &built.object, None).await?;
         attempt.reservation = Some(self.services.begin(call, &mut built.object, None).await?);
@@ -220,6 +222,7 @@ impl Registry {
         }
         forms::to_judged(call, &mut new)?;
         strategy.default(&mut new);
+        size::check(&new, Some(&old))?;
         if ownership == Ownership::Writer {
             self.own_changed(call, &old, &mut new);
         }
@@ -230,7 +233,9 @@ impl Registry {
             self.own_changed(call, &old, &mut new);
         }
         metadata::dedup_owners(call, &mut new, Seen::AfterAdmission);
+        metadata::settle_namespace(call, &mut new)?;
         strategy.default(&mut new);
+        size::check(&new, Some(&old))?;
         // Endpoints that write a part of the object restore the rest, except for `managedFields`.
         let list = managed::take(&mut new);
         self.prepare_update(call, &mut new, &old)?;

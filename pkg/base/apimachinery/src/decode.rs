@@ -1,13 +1,14 @@
-//! Decodes request bodies from JSON and YAML, reports every duplicate key and limits the depth. Whoever reads the body
-//! limits its length.
+//! Decodes request bodies from JSON and YAML, reports every duplicate key and keeps to the limits of [`size`].
+//! Whoever reads the body limits its length.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
+use crate::size::{self, Allowance, TooLarge};
 use crate::status::{ApiError, ApiResult};
 
 /// A value does not have the type that its kind declares. The text is that of Go's decoder.
@@ -15,8 +16,7 @@ use crate::status::{ApiError, ApiResult};
 #[error("{0}")]
 pub struct TypeError(pub String);
 
-/// Deeper trees are refused. Upstream's limit for JSON is far above what any kind needs.
-pub const DEPTH_MAX: usize = 120;
+pub use crate::size::DEPTH_MAX;
 /// Further strict errors are not reported.
 pub const STRICT_ERRORS_MAX: usize = 100;
 
@@ -35,15 +35,43 @@ pub struct Decoded {
     pub duplicates: Vec<String>,
 }
 
+/// What the values of one body share while they are decoded.
+#[derive(Default)]
+struct Notes {
+    duplicates: RefCell<Vec<String>>,
+    allowance: Cell<Allowance>,
+}
+
+impl Notes {
+    fn spend<E: serde::de::Error>(&self, weight: usize) -> Result<(), E> {
+        let mut allowance = self.allowance.get();
+        let outcome = allowance.spend(weight);
+        self.allowance.set(allowance);
+        outcome.map_err(E::custom)
+    }
+
+    fn finish(self, object: ApiResult<Value>) -> ApiResult<Decoded> {
+        if self.allowance.get().is_exceeded() {
+            return Err(TooLarge::Weight.into());
+        }
+        Ok(Decoded { object: object?, duplicates: self.duplicates.into_inner() })
+    }
+}
+
 /// Decodes one document.
 pub fn decode(body: &[u8], content_type: ContentType) -> ApiResult<Decoded> {
-    let duplicates = RefCell::new(Vec::new());
-    let seed = Node { parent: None, depth: 0, duplicates: &duplicates };
-    let object = match content_type {
-        ContentType::Json => decode_json(body, seed)?,
-        ContentType::Yaml => decode_yaml(body, &duplicates)?,
-    };
-    Ok(Decoded { object, duplicates: duplicates.into_inner() })
+    match content_type {
+        ContentType::Json => {
+            let notes = Notes::default();
+            let object = decode_json(body, Node { parent: None, depth: 0, notes: &notes });
+            notes.finish(object)
+        }
+        ContentType::Yaml => {
+            YAML_NOTES.take();
+            let object = decode_yaml(body);
+            YAML_NOTES.take().finish(object)
+        }
+    }
 }
 
 fn decode_json(body: &[u8], seed: Node<'_>) -> ApiResult<Value> {
@@ -75,28 +103,23 @@ fn json_error(error: &serde_json::Error, body: &[u8]) -> String {
 }
 
 thread_local! {
-    /// serde-saphyr does not support seeds, so the visitor gets its list of duplicates this way, for the duration of
-    /// one call.
-    static YAML_DUPLICATES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    /// serde-saphyr does not support seeds, so the visitor gets its notes this way, for the duration of one call.
+    static YAML_NOTES: RefCell<Notes> = RefCell::default();
 }
 
 struct YamlDocument(Value);
 
 impl<'de> serde::Deserialize<'de> for YamlDocument {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let duplicates = RefCell::new(Vec::new());
-        let value = Node { parent: None, depth: 0, duplicates: &duplicates }.deserialize(deserializer)?;
-        YAML_DUPLICATES.with_borrow_mut(|sink| *sink = duplicates.into_inner());
-        Ok(Self(value))
+        YAML_NOTES.with_borrow(|notes| Node { parent: None, depth: 0, notes }.deserialize(deserializer)).map(Self)
     }
 }
 
-fn decode_yaml(body: &[u8], duplicates: &RefCell<Vec<String>>) -> ApiResult<Value> {
+fn decode_yaml(body: &[u8]) -> ApiResult<Value> {
     let refused = |e: &dyn fmt::Display| ApiError::bad_request(format!("error converting YAML to JSON: yaml: {e}"));
     let text = crate::text::read(body).map_err(|e| refused(&e))?;
     let documents: Vec<YamlDocument> = serde_saphyr::from_multiple_with_options(&text, yaml_options())
         .map_err(|e| refused(&yaml_error(&e.without_snippet().to_string(), &text)))?;
-    duplicates.replace(YAML_DUPLICATES.take());
     // As upstream, only the first document of a body counts.
     documents.into_iter().next().map(|d| d.0).ok_or_else(|| refused(&"empty document"))
 }
@@ -124,6 +147,7 @@ fn yaml_error(error: &str, text: &str) -> String {
 
 /// Every document of a stream such as a manifest file, without empty ones.
 pub fn decode_yaml_documents(text: &str) -> ApiResult<Vec<Value>> {
+    YAML_NOTES.take();
     let documents: Vec<YamlDocument> = serde_saphyr::from_multiple_with_options(text, yaml_options())
         .map_err(|e| ApiError::bad_request(format!("error converting YAML to JSON: yaml: {}", e.without_snippet())))?;
     Ok(documents.into_iter().map(|d| d.0).filter(|v| !v.is_null()).collect())
@@ -134,6 +158,8 @@ pub(crate) fn yaml_options() -> serde_saphyr::Options {
         legacy_octal_numbers: true,
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
         with_snippet: false,
+        // The weight limits what aliases expand to, however many share an anchor.
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_depth: DEPTH_MAX },
     }
 }
 
@@ -164,16 +190,24 @@ impl fmt::Display for ValuePath<'_> {
 struct Node<'a> {
     parent: Option<&'a ValuePath<'a>>,
     depth: usize,
-    duplicates: &'a RefCell<Vec<String>>,
+    notes: &'a Notes,
 }
 
 impl<'de> DeserializeSeed<'de> for Node<'_> {
     type Value = Value;
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
         if self.depth > DEPTH_MAX {
-            return Err(D::Error::custom("exceeded max depth"));
+            return Err(D::Error::custom(TooLarge::Depth));
         }
-        deserializer.deserialize_any(self)
+        let (notes, is_item) = (self.notes, matches!(self.parent, Some(ValuePath { step: Step::Index(_), .. })));
+        let value = deserializer.deserialize_any(self)?;
+        let own = match &value {
+            Value::String(text) => text.len(),
+            Value::Object(map) if is_item || !map.is_empty() => size::MAP,
+            _ => 0,
+        };
+        notes.spend(size::VALUE + own)?;
+        Ok(value)
     }
 }
 
@@ -221,7 +255,7 @@ impl<'de> Visitor<'de> for Node<'_> {
         let mut items = Vec::new();
         loop {
             let place = ValuePath { parent: self.parent, step: Step::Index(items.len()) };
-            let seed = Node { parent: Some(&place), depth: self.depth + 1, duplicates: self.duplicates };
+            let seed = Node { parent: Some(&place), depth: self.depth + 1, notes: self.notes };
             match seq.next_element_seed(seed)? {
                 Some(item) => items.push(item),
                 None => return Ok(Value::Array(items)),
@@ -232,17 +266,18 @@ impl<'de> Visitor<'de> for Node<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some(key) = access.next_key_seed(Key)? {
+            self.notes.spend(size::KEY + key.len())?;
             let place = ValuePath { parent: self.parent, step: Step::Key(&key) };
-            let seed = Node { parent: Some(&place), depth: self.depth + 1, duplicates: self.duplicates };
+            let seed = Node { parent: Some(&place), depth: self.depth + 1, notes: self.notes };
             let value = access.next_value_seed(seed)?;
             match map.entry(key) {
                 Entry::Vacant(slot) => {
                     slot.insert(value);
                 }
                 Entry::Occupied(mut slot) => {
-                    if self.duplicates.borrow().len() < STRICT_ERRORS_MAX {
+                    if self.notes.duplicates.borrow().len() < STRICT_ERRORS_MAX {
                         let place = ValuePath { parent: self.parent, step: Step::Key(slot.key()) };
-                        self.duplicates.borrow_mut().push(place.to_string());
+                        self.notes.duplicates.borrow_mut().push(place.to_string());
                     }
                     slot.insert(value);
                 }
@@ -306,6 +341,20 @@ pub fn go_kind(value: &Value) -> &'static str {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn an_anchor_may_be_used_often_but_not_to_fill_the_memory() {
+        let body = format!("a: &one {{b: c}}\nlist:\n{}", "- *one\n".repeat(2_000));
+        assert_eq!(decode(body.as_bytes(), ContentType::Yaml).unwrap().object["list"][1_999]["b"], "c");
+        let body = format!("a: &one {}\nlist:\n{}", "x".repeat(100_000), "- *one\n".repeat(2_000));
+        assert!(decode(body.as_bytes(), ContentType::Yaml).is_err());
+    }
+
+    #[test]
+    fn a_million_empty_maps_are_too_large() {
+        let body = format!("[{}{{}}]", "{},".repeat(1_000_000));
+        assert_eq!(decode(body.as_bytes(), ContentType::Json).unwrap_err().code(), 413);
+    }
 
     #[test]
     fn json_with_duplicates() {

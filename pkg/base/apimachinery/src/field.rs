@@ -108,7 +108,7 @@ pub type ErrorList = Vec<Error>;
 
 impl Error {
     fn make(kind: ErrorKind, path: &Path, value: Option<Value>, detail: impl Into<String>) -> Self {
-        Self { kind, path: path.to_string(), value, detail: detail.into() }
+        Self { kind, path: clipped(path.to_string()), value, detail: clipped(detail.into()) }
     }
 
     pub fn required(path: &Path, detail: impl Into<String>) -> Self {
@@ -165,7 +165,7 @@ impl Error {
         let mut text = self.kind.text().to_owned();
         if let Some(value) = &self.value {
             text.push_str(": ");
-            text.push_str(&shown(value));
+            text.push_str(&clipped(shown(value)));
         }
         if !self.detail.is_empty() {
             text.push_str(": ");
@@ -179,6 +179,13 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.path, self.body())
     }
+}
+
+/// The longest path, value or explanation that an error shows, in bytes. Many errors can repeat the same long text.
+const TEXT_MAX: usize = 16 << 10;
+
+fn clipped(text: String) -> String {
+    if text.len() <= TEXT_MAX { text } else { format!("{}...", &text[..text.floor_char_boundary(TEXT_MAX)]) }
 }
 
 /// A count with its noun in singular or plural.

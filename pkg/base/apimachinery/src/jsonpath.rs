@@ -1,6 +1,8 @@
 //! Paths to values, as in `kubectl --output=jsonpath` and in the columns of custom resources: fields, indices, slices,
 //! wildcards, unions, filters with comparisons, and `..` for any depth. Follows `k8s.io/client-go/util/jsonpath`.
 
+use std::cell::Cell;
+
 use serde_json::Value;
 
 /// Why a text is not a path.
@@ -18,6 +20,8 @@ pub enum JsonPathError {
     Literal(String),
     #[error("a filter begins with @: {0}")]
     Filter(String),
+    #[error("a path may have {LENGTH_MAX} bytes, and {NESTING_MAX} filters within each other")]
+    TooLarge,
 }
 
 /// A parsed path.
@@ -62,10 +66,32 @@ const COMPARISONS: [(&str, Comparison); 6] = [
 
 /// Stops after this many values, because most callers want one.
 const VALUES_MAX: usize = 10_000;
+const LENGTH_MAX: usize = 4096;
+const NESTING_MAX: usize = 8;
+/// The values that one search may visit. Each `..` and each filter multiplies them.
+const VISITS_MAX: usize = 200_000;
+
+/// The visits that are left. A search without any finds nothing more.
+struct Visits(Cell<usize>);
+
+impl Visits {
+    fn spend(&self, count: usize) -> bool {
+        self.0.set(self.0.get().saturating_sub(count));
+        self.0.get() > 0
+    }
+}
 
 impl JsonPath {
     /// Parses paths such as `.spec.list[?(@.type=="x")].value`. A leading `$` or `@` means the same as none.
     pub fn parse(text: &str) -> Result<Self, JsonPathError> {
+        Self::parse_within(text, 0)
+    }
+
+    /// `filters` is the number of filters around the text.
+    fn parse_within(text: &str, filters: usize) -> Result<Self, JsonPathError> {
+        if text.len() > LENGTH_MAX || filters > NESTING_MAX {
+            return Err(JsonPathError::TooLarge);
+        }
         let mut steps = Vec::new();
         let mut rest = text.trim();
         rest = rest.strip_prefix(['$', '@']).unwrap_or(rest);
@@ -74,7 +100,7 @@ impl JsonPath {
                 (Some(Step::Descend), after)
             } else if let Some(inner) = rest.strip_prefix('[') {
                 let end = closing(inner).ok_or_else(|| JsonPathError::Unterminated(text.to_owned()))?;
-                (Some(brackets(inner[..end].trim())?), &inner[end + 1..])
+                (Some(brackets(inner[..end].trim(), filters)?), &inner[end + 1..])
             } else {
                 field(rest.strip_prefix('.').unwrap_or(rest))
             };
@@ -94,7 +120,11 @@ impl JsonPath {
 
     /// The values at the path, in Kubernetes' order.
     pub fn find_all<'v>(&self, root: &'v Value) -> Vec<&'v Value> {
-        self.0.iter().fold(vec![root], |values, step| step.of_all(&values))
+        self.search(root, &Visits(Cell::new(VISITS_MAX)))
+    }
+
+    fn search<'v>(&self, root: &'v Value, visits: &Visits) -> Vec<&'v Value> {
+        self.0.iter().fold(vec![root], |values, step| step.of_all(&values, visits))
     }
 }
 
@@ -154,9 +184,9 @@ fn unquoted(text: &str) -> impl Iterator<Item = (usize, char)> {
     })
 }
 
-fn brackets(inner: &str) -> Result<Step, JsonPathError> {
+fn brackets(inner: &str, filters: usize) -> Result<Step, JsonPathError> {
     if let Some(filter) = inner.strip_prefix("?(").and_then(|rest| rest.strip_suffix(')')) {
-        return filter_of(filter);
+        return filter_of(filter, filters);
     }
     let commas = unquoted(inner).filter(|(_, c)| *c == ',').map(|(at, _)| at);
     let (mut steps, mut start) = (Vec::new(), 0);
@@ -191,7 +221,7 @@ fn choice(text: &str) -> Result<Step, JsonPathError> {
     Ok(Step::Slice(start, end, step.ok_or(JsonPathError::Step)?))
 }
 
-fn filter_of(text: &str) -> Result<Step, JsonPathError> {
+fn filter_of(text: &str, filters: usize) -> Result<Step, JsonPathError> {
     let found = COMPARISONS.iter().filter_map(|(sign, comparison)| Some((text.find(sign)?, *sign, *comparison)));
     // At the same position, the longer operator comes first in the list and wins.
     let first = found.min_by_key(|(at, ..)| *at);
@@ -207,7 +237,7 @@ fn filter_of(text: &str) -> Result<Step, JsonPathError> {
         None => (text, None),
     };
     let path = path.trim().strip_prefix('@').ok_or_else(|| JsonPathError::Filter(text.to_owned()))?;
-    Ok(Step::Where(JsonPath::parse(path)?, compared))
+    Ok(Step::Where(JsonPath::parse_within(path, filters + 1)?, compared))
 }
 
 fn quoted(text: &str) -> Option<String> {
@@ -217,14 +247,17 @@ fn quoted(text: &str) -> Option<String> {
 }
 
 impl Step {
-    fn of_all<'v>(&self, values: &[&'v Value]) -> Vec<&'v Value> {
+    fn of_all<'v>(&self, values: &[&'v Value], visits: &Visits) -> Vec<&'v Value> {
         match self {
-            Self::AnyOf(steps) => steps.iter().flat_map(|step| step.of_all(values)).take(VALUES_MAX).collect(),
-            step => values.iter().flat_map(|value| step.of(value)).take(VALUES_MAX).collect(),
+            Self::AnyOf(steps) => steps.iter().flat_map(|step| step.of_all(values, visits)).take(VALUES_MAX).collect(),
+            step => {
+                let found = values.iter().take_while(|_| visits.spend(1)).flat_map(|value| step.of(value, visits));
+                found.take(VALUES_MAX).collect()
+            }
         }
     }
 
-    fn of<'v>(&self, value: &'v Value) -> Vec<&'v Value> {
+    fn of<'v>(&self, value: &'v Value, visits: &Visits) -> Vec<&'v Value> {
         match (self, value) {
             (Self::Field(name), Value::Object(map)) => map.get(name).into_iter().collect(),
             (Self::Index(index), Value::Array(items)) => {
@@ -233,22 +266,22 @@ impl Step {
             (Self::Slice(start, end, step), Value::Array(items)) => {
                 let bound = |index: i64| from_start(index, items).unwrap_or(0).min(items.len());
                 let (start, end) = (start.map_or(0, bound), end.map_or(items.len(), bound));
-                items.get(start..end).unwrap_or_default().iter().step_by(*step).collect()
+                items.get(start..end).unwrap_or_default().iter().step_by(*step).take(VALUES_MAX).collect()
             }
             (Self::Descend, value) => {
                 let mut found = Vec::new();
-                descend(value, &mut found);
+                descend(value, &mut found, visits);
                 found
             }
-            (Self::All, Value::Array(items)) => items.iter().collect(),
-            (Self::All, Value::Object(map)) => map.values().collect(),
+            (Self::All, Value::Array(items)) => items.iter().take(VALUES_MAX).collect(),
+            (Self::All, Value::Object(map)) => map.values().take(VALUES_MAX).collect(),
             (Self::Where(path, compared), Value::Array(items)) => {
-                let fits = |item: &&Value| match (path.find(item), compared) {
+                let fits = |item: &&Value| match (path.search(item, visits).first(), compared) {
                     (Some(found), Some((comparison, wanted))) => comparison.holds(found, wanted),
                     (found, None) => found.is_some(),
                     (None, Some(_)) => false,
                 };
-                items.iter().filter(fits).collect()
+                items.iter().take_while(|_| visits.spend(1 + path.0.len())).filter(fits).collect()
             }
             _ => Vec::new(),
         }
@@ -261,15 +294,15 @@ fn from_start(index: i64, items: &[Value]) -> Option<usize> {
     usize::try_from(if index < 0 { length.saturating_add(index) } else { index }).ok()
 }
 
-fn descend<'v>(value: &'v Value, found: &mut Vec<&'v Value>) {
+fn descend<'v>(value: &'v Value, found: &mut Vec<&'v Value>, visits: &Visits) {
     let below: Vec<&Value> = match value {
         Value::Array(items) => items.iter().collect(),
         Value::Object(map) => map.values().collect(),
         _ => return,
     };
-    if !below.is_empty() && found.len() < VALUES_MAX {
+    if !below.is_empty() && found.len() < VALUES_MAX && visits.spend(below.len()) {
         found.push(value);
-        below.into_iter().for_each(|value| descend(value, found));
+        below.into_iter().for_each(|value| descend(value, found, visits));
     }
 }
 
@@ -354,5 +387,18 @@ mod tests {
         ] {
             assert_eq!(json!(JsonPath::parse(path).unwrap().find_all(&object)), want, "{path}");
         }
+    }
+
+    #[test]
+    fn nesting_and_searches_have_limits() {
+        let nested = |levels: usize| format!(".a{}{}", "[?(@.a".repeat(levels), ")]".repeat(levels));
+        assert!(JsonPath::parse(&nested(NESTING_MAX)).is_ok());
+        for levels in [NESTING_MAX + 1, 10_000] {
+            assert_eq!(JsonPath::parse(&nested(levels)), Err(JsonPathError::TooLarge));
+        }
+        // Without a limit, this visits more than 10^15 values.
+        let tree = (0..100).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+        let path = format!("{}.missing{}", "......[?(@".repeat(NESTING_MAX), ")]".repeat(NESTING_MAX));
+        assert_eq!(JsonPath::parse(&path).unwrap().find(&tree), None);
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! The crate knows no built-in kind, does no I/O and does not depend on an async runtime. Start reading at [`status`].
 
+pub mod annotate;
 pub mod compact;
 pub mod cron;
 pub mod decode;
@@ -24,6 +25,7 @@ pub mod node_features;
 pub mod node_selector;
 pub mod patch;
 pub mod quantity;
+pub mod size;
 pub mod status;
 pub mod text;
 pub mod time;

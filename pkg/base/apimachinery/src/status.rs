@@ -128,11 +128,12 @@ impl ApiError {
         Self::new(410, "Expired", message)
     }
 
-    /// Validation failed: 422 with one cause per error.
+    /// Validation failed: 422 with one cause per error, up to a limit.
     pub fn invalid(kind: &GroupVersionKind, name: &str, errors: &ErrorList) -> Self {
         let group_kind =
             if kind.group.is_empty() { kind.kind.clone() } else { format!("{}.{}", kind.kind, kind.group) };
-        let text = match errors.as_slice() {
+        let (errors, more) = errors.split_at(reported(errors));
+        let mut text = match errors {
             [] => String::new(),
             [one] => one.to_string(),
             many => {
@@ -143,6 +144,9 @@ impl ApiError {
                 crate::field::aggregate(&texts)
             }
         };
+        if !more.is_empty() {
+            text.push_str(&format!(", and {} more errors", more.len()));
+        }
         let causes = errors
             .iter()
             .map(|e| Cause { reason: e.kind.reason().to_owned(), message: e.body(), field: e.path.clone() })
@@ -216,6 +220,20 @@ impl ApiError {
         }
         status
     }
+}
+
+/// The limits for the errors of one response: their number, and the bytes of their texts.
+const ERRORS_MAX: usize = 1000;
+const ERROR_BYTES_MAX: usize = 256 << 10;
+
+/// How many of the errors fit into a response.
+fn reported(errors: &ErrorList) -> usize {
+    let mut bytes = 0;
+    let fitting = errors.iter().take(ERRORS_MAX).take_while(|error| {
+        bytes += error.to_string().len();
+        bytes <= ERROR_BYTES_MAX
+    });
+    fitting.count()
 }
 
 impl Details {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Value, json};
+
 /// An authenticated identity, as in `authentication.k8s.io/v1` `UserInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserInfo {
@@ -26,6 +28,14 @@ impl UserInfo {
             groups: vec!["system:unauthenticated".to_owned()],
             ..Self::default()
         }
+    }
+
+    /// The API's form, without empty fields.
+    pub fn to_value(&self) -> Value {
+        let mut info = json!({ "username": self.name, "uid": self.uid, "groups": self.groups, "extra": self.extra });
+        let is_empty = |value: &Value| *value == "" || *value == json!([]) || *value == json!({});
+        crate::meta::object_mut(&mut info).retain(|_, value| !is_empty(value));
+        info
     }
 
     pub fn in_group(&self, group: &str) -> bool {

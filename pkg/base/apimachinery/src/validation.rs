@@ -1,6 +1,12 @@
 //! Rules for names, labels and simple values, with upstream's messages. Every function returns the reasons why a text
 //! is invalid; none means that it is valid. Follows `k8s.io/apimachinery/pkg/util/validation`.
 
+/// For each key, whether an earlier one is equal. Lists can have many thousand items, so no check may compare all pairs.
+pub fn repeats<K: Ord>(keys: impl IntoIterator<Item = K>) -> Vec<bool> {
+    let mut seen = std::collections::BTreeSet::new();
+    keys.into_iter().map(|key| !seen.insert(key)).collect()
+}
+
 /// Longest DNS-1123 and DNS-1035 label.
 pub const DNS_LABEL_MAX: usize = 63;
 /// Longest DNS-1123 subdomain.

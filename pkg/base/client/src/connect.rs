@@ -82,16 +82,30 @@ pub async fn from_kubeconfig(path: &Path) -> Result<Client, Error> {
 
 /// The same, with the user agent `agent`.
 pub async fn from_kubeconfig_with_agent(path: &Path, agent: &str) -> Result<Client, Error> {
+    client_of(&read_config(path).await?, agent)
+}
+
+/// A client for a webhook whose kubeconfig has its whole URL as the server, and the path and query of that URL.
+pub async fn webhook_from_kubeconfig(path: &Path) -> Result<(Client, String), Error> {
+    let mut config = read_config(path).await?;
+    let mut url = config.cluster_url.clone().into_parts();
+    let target = url.path_and_query.replace(http::uri::PathAndQuery::from_static("/"));
+    config.cluster_url = http::Uri::from_parts(url).unwrap_or(config.cluster_url);
+    Ok((client_of(&config, "kube-apiserver")?, target.map_or_else(|| "/".to_owned(), |target| target.to_string())))
+}
+
+async fn read_config(path: &Path) -> Result<Config, Error> {
     let kubeconfig_error = |source| Error::Kubeconfig { path: path.to_owned(), source: Box::new(source) };
     let kubeconfig = Kubeconfig::read_from(path).map_err(kubeconfig_error)?;
-    let options = KubeConfigOptions::default();
-    let config = Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(kubeconfig_error)?;
+    Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(kubeconfig_error)
+}
 
+fn client_of(config: &Config, agent: &str) -> Result<Client, Error> {
     let mut http = HttpConnector::new();
     http.enforce_http(false);
     http.set_nodelay(true);
     http.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let transport = transport(tls_config(&config)?, http, KEEP_ALIVE);
+    let transport = transport(tls_config(config)?, http, KEEP_ALIVE);
 
     let auth = |e| Error::Auth(Box::new(e));
     let agent = HeaderValue::from_str(agent).unwrap_or(HeaderValue::from_static("coracle"));

@@ -49,12 +49,14 @@ pub struct Informers {
     shutdown: Shutdown,
     running: Arc<Mutex<HashMap<Id, Weak<Shared>>>>,
     folder: Option<Arc<Path>>,
+    /// For the copies of Secrets.
+    keys: pki::SecretKeys,
 }
 
 impl Informers {
     /// Informers that read through `client` until `shutdown`.
     pub fn new(client: Client, shutdown: Shutdown) -> Self {
-        Self { client, shutdown, running: Arc::default(), folder: None }
+        Self { client, shutdown, running: Arc::default(), folder: None, keys: pki::SecretKeys::default() }
     }
 
     /// Keeps a copy of the objects in `folder`. If no server answers within a second, an informer starts with its copy
@@ -62,6 +64,12 @@ impl Informers {
     #[must_use]
     pub fn saved_in(self, folder: impl Into<PathBuf>) -> Self {
         Self { folder: Some(folder.into().into()), ..self }
+    }
+
+    /// Encrypts the copies of Secrets while `keys` has an active one.
+    #[must_use]
+    pub fn encrypted_with(self, keys: pki::SecretKeys) -> Self {
+        Self { keys, ..self }
     }
 
     /// Returns the informer of a kind. It runs as long as anyone holds a handle.
@@ -85,7 +93,8 @@ impl Informers {
         let core = Arc::new(make(id.1.path.clone()));
         let shared = Arc::new(Shared { core: core.clone(), running: Running(stop.clone()) });
         let (client, source) = (self.client.clone(), id.1.clone());
-        let copy = self.folder.as_ref().map(|folder| SavedCopy::new(folder, &source));
+        let keys = || if source.path.ends_with("/secrets") { self.keys.clone() } else { pki::SecretKeys::default() };
+        let copy = self.folder.as_ref().map(|folder| SavedCopy::new(folder, &source, keys()));
         let mut receiver = feeder(core.clone());
         if let Some(copy) = &copy {
             receiver = copy.record(receiver);

@@ -31,7 +31,7 @@ mod store;
 
 pub use balanced::Balanced;
 pub use cached::{Cached, ObjectKey, Scope, Source, null_as_empty, percent_encode};
-pub use connect::{Error, authority, from_kubeconfig, from_kubeconfig_with_agent, in_process};
+pub use connect::{Error, authority, from_kubeconfig, from_kubeconfig_with_agent, in_process, webhook_from_kubeconfig};
 pub use informer::{Informer, Informers};
 pub use kube::Client;
 pub use queue::WorkQueue;

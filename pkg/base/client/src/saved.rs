@@ -5,13 +5,17 @@
 
 mod journal;
 
+use std::borrow::Cow;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use component_base::Shutdown;
 use parking_lot::Mutex;
+use pki::SecretKeys;
 use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -46,17 +50,27 @@ impl Unwritten {
 pub(crate) struct SavedCopy {
     path: PathBuf,
     journal: Mutex<Journal>,
+    keys: SecretKeys,
+    /// The key of all objects in the file, once that is known.
+    written_with: Mutex<Option<String>>,
     unwritten: Mutex<Unwritten>,
     changed: Notify,
 }
 
 impl SavedCopy {
-    pub fn new(folder: &Path, source: &Source) -> Arc<Self> {
+    pub fn new(folder: &Path, source: &Source, keys: SecretKeys) -> Arc<Self> {
         let resource = source.path.rsplit('/').next().unwrap_or_default();
         let hash = pki::fingerprint(format!("{} {}", source.uri(&[]), source.accept).as_bytes());
         let path = folder.join(format!("{resource}-{hash:.16}"));
         let journal = Mutex::new(Journal::new(path.clone()));
-        Arc::new(Self { path, journal, unwritten: Mutex::default(), changed: Notify::new() })
+        Arc::new(Self {
+            path,
+            journal,
+            keys,
+            written_with: Mutex::default(),
+            unwritten: Mutex::default(),
+            changed: Notify::new(),
+        })
     }
 
     /// Returns a receiver that notes everything for the file, and passes it on to `next`.
@@ -68,6 +82,7 @@ impl SavedCopy {
     pub async fn list(&self, receiver: &mut dyn Receive) -> bool {
         let path = self.path.clone();
         let objects = spawn_blocking(move || journal::read(&path)).await.map_err(io::Error::from).flatten();
+        let objects = objects.and_then(|all| self.decrypted(all));
         receiver.begin();
         let listed = objects.and_then(|all| Ok(all.values().flatten().try_for_each(|object| receiver.add(object))?));
         if let Err(error) = &listed
@@ -94,9 +109,9 @@ impl SavedCopy {
     fn write(&self) {
         let changes = std::mem::take(&mut *self.unwritten.lock());
         let written = match &changes {
-            Unwritten { is_whole: true, objects } => self.journal.lock().replace(objects),
+            Unwritten { is_whole: true, objects } => self.replace(objects),
             Unwritten { objects, .. } if objects.is_empty() => Ok(()),
-            Unwritten { objects, .. } => self.journal.lock().append(objects),
+            Unwritten { objects, .. } => self.append(objects),
         };
         let Err(error) = written else { return };
         if should_log("saving objects") {
@@ -110,6 +125,46 @@ impl SavedCopy {
         let later = std::mem::replace(&mut *unwritten, changes);
         unwritten.add(later);
         self.changed.notify_one();
+    }
+
+    fn replace(&self, objects: &Objects) -> io::Result<()> {
+        let active = self.keys.active();
+        self.journal.lock().replace(&*self.encrypted(objects)?)?;
+        *self.written_with.lock() = active;
+        Ok(())
+    }
+
+    /// After a change of the key, the whole file is written anew.
+    fn append(&self, changes: &Objects) -> io::Result<()> {
+        if *self.written_with.lock() == self.keys.active() {
+            return self.journal.lock().append(&*self.encrypted(changes)?);
+        }
+        let mut all = self.decrypted(journal::read(&self.path)?)?;
+        all.extend(changes.clone());
+        self.replace(&all)
+    }
+
+    /// An encrypted object is a JSON string in base64.
+    fn encrypted<'a>(&self, objects: &'a Objects) -> io::Result<Cow<'a, Objects>> {
+        let mut objects = Cow::Borrowed(objects);
+        if self.keys.active().is_some() {
+            for (key, object) in objects.to_mut().iter_mut().filter_map(|(key, object)| Some((key, object.as_mut()?))) {
+                let text = self.keys.encrypt(key.as_bytes(), &[object.as_bytes()]).map_err(io::Error::other)?;
+                *object = format!("\"{}\"", STANDARD.encode(text.unwrap_or_default()));
+            }
+        }
+        Ok(objects)
+    }
+
+    fn decrypted(&self, mut objects: Objects) -> io::Result<Objects> {
+        for (key, object) in objects.iter_mut().filter_map(|(key, object)| Some((key, object.as_mut()?))) {
+            if object.starts_with('"') {
+                let text = STANDARD.decode(object.trim_matches('"')).map_err(io::Error::other)?;
+                let plain = self.keys.decrypt(key.as_bytes(), &text).map_err(io::Error::other)?;
+                *object = String::from_utf8(plain).map_err(io::Error::other)?;
+            }
+        }
+        Ok(objects)
     }
 
     fn note(&self, is_whole: bool, objects: Objects) {

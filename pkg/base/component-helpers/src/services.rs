@@ -12,6 +12,15 @@ pub struct Metadata {
     pub namespace: String,
     pub resource_version: String,
     pub labels: BTreeMap<String, String>,
+    pub annotations: Annotations,
+}
+
+/// The annotations that matter here. Others can be large.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+pub struct Annotations {
+    #[serde(rename = "service.beta.kubernetes.io/load-balancer-source-ranges")]
+    pub source_ranges: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -23,6 +32,15 @@ pub struct Service {
 }
 
 impl Service {
+    /// The clients that the load balancer accepts: the field, or else the older annotation. Empty means all.
+    pub fn source_ranges(&self) -> Vec<String> {
+        let annotated = self.metadata.annotations.source_ranges.trim();
+        match self.spec.load_balancer_source_ranges.as_slice() {
+            [] if !annotated.is_empty() => annotated.split(',').map(str::to_owned).collect(),
+            ranges => ranges.to_vec(),
+        }
+    }
+
     /// The Service's own addresses; none for headless and ExternalName Services.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let single = std::slice::from_ref(&self.spec.cluster_ip);

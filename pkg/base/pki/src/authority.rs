@@ -24,6 +24,7 @@ use crate::key::{Algorithm, KeyPair};
 use crate::usage::{self, CA_LIFETIME, LEAF_LIFETIME, Profile, Times, Usage};
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+const UNIT: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.11");
 const ORGANIZATION: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.10");
 
 /// The names and addresses of a server.
@@ -143,10 +144,25 @@ impl Authority {
         sans: &Sans,
         key: KeyPair,
     ) -> Result<Leaf, Error> {
-        let names = sans.to_general_names()?;
+        self.issue_to(side, name(common_name, orgs)?, sans, key)
+    }
+
+    pub(crate) fn issue_to(&self, side: Usage, subject: Name, sans: &Sans, key: KeyPair) -> Result<Leaf, Error> {
         let times = Times::of_own(usage::now(), LEAF_LIFETIME);
-        let cert = self.sign(side, name(common_name, orgs)?, names, key.spki(), times)?;
+        let cert = self.sign(side, subject, sans.to_general_names()?, key.spki(), times)?;
         Ok(Leaf { cert, key })
+    }
+
+    /// Certifies the authority that replaces this one. With that certificate in its chain, a server of the new authority
+    /// is trusted by programs that read the old one at their start.
+    pub(crate) fn cross_sign(&self, successor: &Self) -> Result<CertificateDer<'static>, Error> {
+        let profile = Profile {
+            issuer: Some(self.subject.clone()),
+            subject: successor.subject.clone(),
+            usage: None,
+            sans: Vec::new(),
+        };
+        build(profile, successor.key.spki(), Times::of_own(usage::now(), CA_LIFETIME), &self.key)
     }
 
     /// Issues a certificate for a workload, valid from now on, for both sides of a connection. `key` is a
@@ -184,6 +200,11 @@ impl Authority {
 
 /// `CN=common_name` and an `O=` for each of `orgs`, in separate relative names as Go's `crypto/x509` writes them.
 pub(crate) fn name(common_name: &str, orgs: &[&str]) -> Result<Name, Error> {
+    name_in_unit(common_name, orgs, "")
+}
+
+/// The same with `OU=unit`, which Kubernetes ignores, unless it is empty.
+pub(crate) fn name_in_unit(common_name: &str, orgs: &[&str], unit: &str) -> Result<Name, Error> {
     let entry = |oid, text: &str| -> Result<_, Error> {
         let value = Any::encode_from(&Utf8StringRef::new(text)?)?;
         Ok(SetOfVec::try_from(vec![AttributeTypeAndValue { oid, value }])?)
@@ -191,6 +212,9 @@ pub(crate) fn name(common_name: &str, orgs: &[&str]) -> Result<Name, Error> {
     let mut names = Vec::with_capacity(orgs.len() + 1);
     for org in orgs {
         names.push(entry(ORGANIZATION, org)?);
+    }
+    if !unit.is_empty() {
+        names.push(entry(UNIT, unit)?);
     }
     names.push(entry(COMMON_NAME, common_name)?);
     Ok(Name::from_der(&names.to_der()?)?)

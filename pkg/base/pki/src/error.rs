@@ -5,6 +5,10 @@ use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    #[error("the key {0} for Secrets is missing: give this server the --secrets-encryption-key-file that has it")]
+    SecretKeyMissing(String),
+    #[error("the keys of the cluster were changed by another command meanwhile; try again when that has finished")]
+    Outdated,
     #[error("cannot {action} {path}: {source}", path = path.display())]
     Io {
         action: &'static str,

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::CertificateDer;
 
 use crate::error::Error;
 
@@ -20,6 +21,20 @@ pub fn to_pem(label: &str, der: &[u8]) -> String {
     }
     pem.push_str(&format!("-----END {label}-----\n"));
     pem
+}
+
+pub(crate) fn certificates_pem(certs: &[CertificateDer<'_>]) -> String {
+    certs.iter().map(|cert| to_pem("CERTIFICATE", cert)).collect()
+}
+
+/// Removes a file if it exists.
+pub(crate) fn remove(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(Error::Io { action: "remove", path: path.to_owned(), source })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Creates `dir` and its missing parents. `dir` gets mode 0700 even if it exists.

@@ -78,6 +78,15 @@ pub fn certificate_facts(der: &[u8]) -> Option<CertificateFacts> {
     })
 }
 
+/// Whether `authority` has signed `cert`; both are DER.
+pub fn is_signed_by(cert: &[u8], authority: &[u8]) -> bool {
+    let (Ok((_, cert)), Ok((_, authority))) = (X509Certificate::from_der(cert), X509Certificate::from_der(authority))
+    else {
+        return false;
+    };
+    cert.verify_signature(Some(authority.public_key())).is_ok()
+}
+
 /// The kind of a public key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {

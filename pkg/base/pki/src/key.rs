@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, RSA_PKCS1_SHA256,
@@ -56,6 +57,27 @@ impl std::fmt::Debug for KeyPair {
     /// Never shows the key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeyPair").field("algorithm", &self.algorithm()).finish_non_exhaustive()
+    }
+}
+
+/// The keys of ServiceAccount tokens: one that signs, and others whose tokens are valid too. Clones share them.
+#[derive(Clone, Debug)]
+pub struct ServiceKeys(Arc<ArcSwap<(KeyPair, Vec<KeyPair>)>>);
+
+impl From<KeyPair> for ServiceKeys {
+    fn from(key: KeyPair) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee((key, Vec::new()))))
+    }
+}
+
+impl ServiceKeys {
+    /// The key that signs, and the others. A change makes a new `Arc`.
+    pub fn current(&self) -> Arc<(KeyPair, Vec<KeyPair>)> {
+        self.0.load_full()
+    }
+
+    pub fn replace(&self, signing: KeyPair, others: Vec<KeyPair>) {
+        self.0.store(Arc::new((signing, others)));
     }
 }
 

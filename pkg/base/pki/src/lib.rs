@@ -2,7 +2,8 @@
 //! replaced while they are in use, kubeconfig files and join tokens.
 //!
 //! It must not know Kubernetes objects or HTTP. Start reading at [`Pki`], the set of files in one directory.
-//! [`Authority`] issues certificates, [`tls`] uses them, [`renewal`] replaces them before they expire.
+//! [`Authority`] issues certificates, [`tls`] uses them, [`renewal`] replaces them before they expire, and
+//! [`KeySet`] has the steps that replace the keys which all servers share.
 //!
 //! Certificates are built by `x509-cert` and signed by `ring`. The better known `rcgen` keeps only the last `O=` of a
 //! subject, so a Kubernetes user would lose its groups.
@@ -11,11 +12,15 @@ mod authority;
 mod csr;
 mod error;
 mod file;
+mod folder;
 pub mod inspect;
 mod key;
+mod key_set;
 mod kubeconfig;
 pub mod pod;
 pub mod renewal;
+mod roots;
+mod secrets;
 mod store;
 pub mod tls;
 mod token;
@@ -26,9 +31,12 @@ pub use authority::{Authority, Leaf, Sans, fingerprint};
 pub use csr::{CsrError, CsrSubject, SignerName, parse_csr, sans_of};
 pub use error::Error;
 pub use file::{to_pem, write_private};
-pub use key::{Algorithm, KeyPair};
+pub use key::{Algorithm, KeyPair, ServiceKeys};
+pub use key_set::{Ca, KeySet};
 pub use kubeconfig::{Kubeconfig, UserAuth};
+pub use roots::Roots;
 pub use rustls::pki_types::CertificateDer;
+pub use secrets::{SecretKey, SecretKeys};
 pub use store::{Options, Pki};
 pub use tls::Identity;
 pub use token::{JoinToken, join_token, random_bootstrap, random_secret, split_bootstrap};

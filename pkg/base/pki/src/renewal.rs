@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use component_base::Shutdown;
 use component_base::clock::Jumps;
+use rustls::pki_types::CertificateDer;
 
 use crate::authority::{Leaf, Sans};
 use crate::error::Error;
+use crate::folder::Wanted;
+use crate::key_set::Ca;
 use crate::store::{Options, Pki};
 use crate::tls::Identity;
+use crate::usage::Usage;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -27,17 +31,44 @@ enum Purpose {
 }
 
 impl Purpose {
-    /// Loads the certificate from disk, or issues a new one if that expires soon.
-    fn leaf(&self, pki: &Pki) -> Result<Leaf, Error> {
+    /// Loads the certificate from disk, or issues a new one if that expires soon. Returns it with its chain.
+    fn leaf(&self, pki: &Pki) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
+        let client = Wanted {
+            file: self.file(),
+            usage: Usage::Client,
+            common_name: "",
+            orgs: &[],
+            unit: "",
+            sans: &Sans::default(),
+        };
         match self {
-            Self::Peer { name } => pki.peer_leaf(name),
-            Self::KubeletClient => {
-                pki.client_leaf("client-kube-apiserver-kubelet", "system:kube-apiserver", &["system:masters"])
+            Self::Peer { name } => {
+                let sans = &Sans { hostnames: vec![(*name).to_owned()], ips: Vec::new() };
+                pki.leaf(Ca::Peer, &Wanted { usage: Usage::Both, common_name: name, sans, ..client })
             }
-            Self::RequestHeaderClient => pki.front_leaf("client-auth-proxy", "system:auth-proxy"),
+            Self::KubeletClient => pki.leaf(
+                Ca::Client,
+                &Wanted { common_name: "system:kube-apiserver", orgs: &["system:masters"], ..client },
+            ),
+            Self::RequestHeaderClient => {
+                pki.leaf(Ca::RequestHeader, &Wanted { common_name: "system:auth-proxy", ..client })
+            }
             Self::KubeletServing { node, sans } => {
-                pki.server_leaf("serving-kubelet", &format!("system:node:{node}"), &["system:nodes"], sans)
+                let common_name = &format!("system:node:{node}");
+                pki.leaf(
+                    Ca::Server,
+                    &Wanted { usage: Usage::Server, common_name, orgs: &["system:nodes"], sans, ..client },
+                )
             }
+        }
+    }
+
+    fn file(&self) -> &'static str {
+        match self {
+            Self::Peer { .. } => "peer",
+            Self::KubeletClient => "client-kube-apiserver-kubelet",
+            Self::RequestHeaderClient => "client-auth-proxy",
+            Self::KubeletServing { .. } => "serving-kubelet",
         }
     }
 }
@@ -72,8 +103,10 @@ impl ServerCertificates {
     /// Loads the certificates from disk and issues those that are missing or expire soon.
     pub fn load_or_issue(pki: &Pki, names: ServerNames) -> Result<Self, Error> {
         let identity = |purpose: Purpose| -> Result<(Purpose, Identity), Error> {
-            let leaf = purpose.leaf(pki)?;
-            Ok((purpose, Identity::new(&leaf)?))
+            let (leaf, chain) = purpose.leaf(pki)?;
+            let identity = Identity::new(&leaf)?;
+            identity.replace_with_chain(&leaf, &chain)?;
+            Ok((purpose, identity))
         };
         Ok(Self(Arc::new(Inner {
             pki: pki.clone(),
@@ -105,30 +138,39 @@ impl ServerCertificates {
         &self.0.kubelet_serving.1
     }
 
-    /// Replaces the certificates that expire soon.
-    fn renew(&self) -> Result<(), Error> {
+    /// The certificates in use, by the names of their files.
+    pub fn in_use(&self) -> Vec<(&'static str, CertificateDer<'static>)> {
+        let Inner { pki, peer, kubelet_client, request_header_client, kubelet_serving, .. } = &*self.0;
+        let own = [peer, kubelet_client, request_header_client, kubelet_serving]
+            .map(|(purpose, identity)| (purpose.file(), identity));
+        let all = [("serving-kube-apiserver", pki.serving())].into_iter().chain(own);
+        all.filter_map(|(file, identity)| Some((file, identity.certificate()?))).collect()
+    }
+
+    /// Replaces the certificates that expire soon, or that the keys of the cluster have outdated.
+    pub fn renew(&self) -> Result<(), Error> {
         let Inner { pki, api_server, peer, kubelet_client, request_header_client, kubelet_serving } = &*self.0;
         pki.refresh_serving(api_server)?;
         [peer, kubelet_client, request_header_client, kubelet_serving].into_iter().try_for_each(
             |(purpose, identity)| {
-                let leaf = purpose.leaf(pki)?;
-                identity.replace(&leaf)
+                let (leaf, chain) = purpose.leaf(pki)?;
+                identity.replace_with_chain(&leaf, &chain)
             },
         )
     }
+}
 
-    /// Renews certificates until shutdown. Checks them once a day and whenever the machine's clock is set.
-    pub fn keep_renewed(&self, shutdown: &Shutdown) {
-        let (own, stop) = (self.clone(), shutdown.clone());
-        shutdown.spawn(async move {
-            let mut jumps = Jumps::watch().ok();
-            while stop.race(next_check(&mut jumps)).await.is_some() {
-                if let Err(error) = own.renew() {
-                    tracing::error!(%error, "cannot renew certificates");
-                }
+/// Calls `renew` once a day and whenever the machine's clock is set, until shutdown.
+pub fn keep_renewed<E: std::fmt::Display>(shutdown: &Shutdown, renew: impl Fn() -> Result<(), E> + Send + 'static) {
+    let stop = shutdown.clone();
+    shutdown.spawn(async move {
+        let mut jumps = Jumps::watch().ok();
+        while stop.race(next_check(&mut jumps)).await.is_some() {
+            if let Err(error) = renew() {
+                tracing::error!(error = format!("{error:#}"), "cannot renew certificates");
             }
-        });
-    }
+        }
+    });
 }
 
 async fn next_check(jumps: &mut Option<Jumps>) {

@@ -1,25 +1,23 @@
 //! The keys and certificates in one directory (`server/tls`).
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::sync::{Arc, Mutex, PoisonError};
 
+use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::authority::{Authority, Leaf, Sans, not_after};
-use crate::csr::sans_of;
+use crate::authority::{Authority, Leaf, Sans};
 use crate::error::Error;
-use crate::file::{private_dir, read_private, write_private};
-use crate::key::KeyPair;
+use crate::file::{private_dir, read_private, remove, write_private};
+use crate::folder::{self, Wanted};
+use crate::key::{KeyPair, ServiceKeys};
+use crate::key_set::{Ca, KeySet};
+use crate::roots::Roots;
+use crate::secrets::{SecretKey, SecretKeys};
 use crate::tls::{self, Identity};
-use crate::usage::{self, RENEW_BEFORE, Usage};
-
-const REMEDY_CA: &str = "move the whole directory away to create a new authority; all kubeconfigs and joined nodes then \
-                         need new credentials";
-const REMEDY_LEAF: &str = "delete both files, and new ones are created";
-const REMEDY_SERVICE: &str = "delete it to create a new key; all ServiceAccount tokens then become invalid";
+use crate::usage::Usage;
+use crate::verify::{ADMIN, ClientVerifier};
 
 /// The names and addresses of the API server.
 #[derive(Clone, Debug, Default)]
@@ -35,93 +33,184 @@ pub struct Pki(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     dir: PathBuf,
-    server_ca: Authority,
-    client_ca: Authority,
-    request_header_ca: Authority,
-    peer_ca: Authority,
-    service_account: KeyPair,
+    /// The administrator's file with keys for Secrets.
+    key_file: Option<PathBuf>,
+    current: ArcSwap<Loaded>,
+    /// By [`Ca`].
+    roots: [Roots; 4],
+    service_keys: ServiceKeys,
+    secret_keys: SecretKeys,
     serving: Identity,
+    /// Held while files are written.
+    writing: Mutex<()>,
+}
+
+/// A set whose keys are all usable.
+#[derive(Debug)]
+struct Loaded {
+    keys: KeySet,
+    /// By [`Ca`].
+    authorities: [Authority; 4],
+    service: (KeyPair, Vec<KeyPair>),
+    secrets: (Option<SecretKey>, Vec<SecretKey>),
+}
+
+impl Loaded {
+    fn of(keys: KeySet, key_file: Option<&Path>) -> Result<Self, Error> {
+        keys.check_names()?;
+        let [server, client, request_header, peer] = Ca::ALL.map(|ca| keys.authority(ca));
+        let secrets = keys.secret_keys(&key_file.map(SecretKey::read_file).transpose()?.unwrap_or_default())?;
+        Ok(Self {
+            authorities: [server?, client?, request_header?, peer?],
+            service: keys.service_keys()?,
+            secrets,
+            keys,
+        })
+    }
+
+    /// Loads a certificate, or issues one. In a new epoch it gets a new key.
+    fn leaf(&self, dir: &Path, ca: Ca, wanted: &Wanted<'_>) -> Result<Leaf, Error> {
+        let (epoch, path) = (self.keys.leaf_epoch(), |end: &str| dir.join(format!("{}.{end}", wanted.file)));
+        if read_private(&path("epoch"))?.unwrap_or_default() != epoch.as_bytes() {
+            // In this order, a crash leaves no certificate without its key.
+            ["crt", "key"].into_iter().try_for_each(|end| remove(&path(end)))?;
+            write_private(&path("epoch"), epoch.as_bytes())?;
+        }
+        folder::kept_leaf(dir, &self.authorities[ca as usize], wanted)
+    }
+
+    fn serving_leaf(&self, dir: &Path, options: &Options) -> Result<Leaf, Error> {
+        let sans = &Sans { hostnames: options.hostnames.clone(), ips: options.ips.clone() };
+        let wanted = Wanted {
+            file: "serving-kube-apiserver",
+            usage: Usage::Server,
+            common_name: "kube-apiserver",
+            orgs: &[],
+            unit: "",
+            sans,
+        };
+        self.leaf(dir, Ca::Server, &wanted)
+    }
 }
 
 impl Pki {
     /// Loads the files in `dir` and creates those that are missing. The serving certificate is replaced if its names
-    /// differ from `options` or if it expires soon. If a file is unusable, the error names it and the remedy, and
-    /// nothing is overwritten.
+    /// differ from `options` or if it expires soon.
     pub fn load_or_create(dir: &Path, options: &Options) -> Result<Self, Error> {
+        Self::load_with_key_file(dir, options, None)
+    }
+
+    /// The same with the administrator's file of keys for Secrets.
+    pub fn load_with_key_file(dir: &Path, options: &Options, key_file: Option<&Path>) -> Result<Self, Error> {
         private_dir(dir)?;
-        let server_ca = load_or_create_ca(dir, "server-ca", "coracle-server-ca")?;
-        let client_ca = load_or_create_ca(dir, "client-ca", "coracle-client-ca")?;
-        let request_header_ca = load_or_create_ca(dir, "request-header-ca", "coracle-request-header-ca")?;
-        let peer_ca = load_or_create_ca(dir, "peer-ca", "coracle-peer-ca")?;
-        let service_account = load_or_create_key(&dir.join("service.key"), None, REMEDY_SERVICE)?;
-        let leaf = serving_leaf(dir, &server_ca, options)?;
-        let serving = Identity::new(&leaf)?;
-        let dir = dir.to_owned();
-        Ok(Self(Arc::new(Inner { dir, server_ca, client_ca, request_header_ca, peer_ca, service_account, serving })))
+        let loaded = Loaded::of(folder::load_or_create(dir)?, key_file)?;
+        let [server, client, request_header, peer] = Ca::ALL.map(|ca| Roots::new(loaded.keys.trusted(ca)));
+        let pki = Self(Arc::new(Inner {
+            dir: dir.to_owned(),
+            key_file: key_file.map(Path::to_owned),
+            roots: [server?, client?, request_header?, peer?],
+            service_keys: loaded.service.0.clone().into(),
+            secret_keys: SecretKeys::default(),
+            serving: Identity::new(&loaded.serving_leaf(dir, options)?)?,
+            current: ArcSwap::from_pointee(loaded),
+            writing: Mutex::default(),
+        }));
+        pki.publish()?;
+        pki.refresh_serving(options)?;
+        Ok(pki)
+    }
+
+    /// Passes the current keys to everything that follows them.
+    fn publish(&self) -> Result<(), Error> {
+        let Loaded { keys, service, secrets, .. } = &**self.0.current.load();
+        self.0.service_keys.replace(service.0.clone(), service.1.clone());
+        self.0.secret_keys.set(secrets.0.clone(), secrets.1.clone());
+        let epoch = |ca| if ca == Ca::Client { keys.admin_epoch() } else { "" };
+        Ca::ALL.into_iter().try_for_each(|ca| self.roots(ca).replace(keys.trusted(ca), epoch(ca)))
     }
 
     pub fn dir(&self) -> &Path {
         &self.0.dir
     }
 
-    /// Signs serving certificates of API servers and kubelets.
-    pub fn server_ca(&self) -> &Authority {
-        &self.0.server_ca
+    /// The keys that all servers share. They include private keys.
+    pub fn keys(&self) -> KeySet {
+        self.0.current.load().keys.clone()
     }
 
-    /// Signs client certificates: users, nodes, control-plane components.
-    pub fn client_ca(&self) -> &Authority {
-        &self.0.client_ca
+    /// The newest key in the administrator's file, if there is such a file.
+    pub fn newest_own_key(&self) -> Result<Option<SecretKey>, Error> {
+        Ok(self.0.key_file.as_deref().map(SecretKey::read_file).transpose()?.and_then(|mut keys| keys.pop()))
     }
 
-    /// Signs the certificate that the API server presents to aggregated API servers.
-    pub fn request_header_ca(&self) -> &Authority {
-        &self.0.request_header_ca
+    /// Checks that this server could use `keys` after its own.
+    pub fn check(&self, keys: &KeySet) -> Result<(), Error> {
+        self.successor(keys).map(drop)
     }
 
-    /// Signs the certificates that servers present to each other, and nothing else.
-    pub fn peer_ca(&self) -> &Authority {
-        &self.0.peer_ca
+    fn successor(&self, keys: &KeySet) -> Result<Loaded, Error> {
+        let own = self.keys();
+        if keys.generation() <= own.generation() && *keys != own {
+            return Err(Error::Outdated);
+        }
+        Loaded::of(keys.clone(), self.0.key_file.as_deref())
     }
 
-    /// The certificate that this server presents to the others, under `name`. It is kept on disk and replaced before it
-    /// expires.
-    pub fn peer_leaf(&self, name: &str) -> Result<Leaf, Error> {
-        let sans = Sans { hostnames: vec![name.to_owned()], ips: Vec::new() };
-        kept_leaf(&self.0.dir, "peer", &self.0.peer_ca, Usage::Both, name, &[], &sans)
+    /// Saves a later set and uses it. The caller renews the certificates afterwards.
+    pub fn install(&self, keys: &KeySet) -> Result<(), Error> {
+        let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let loaded = self.successor(keys)?;
+        folder::write(&self.0.dir, keys)?;
+        self.0.current.store(Arc::new(loaded));
+        self.publish()
     }
 
-    /// TLS configurations for both sides of connections between servers.
-    pub fn peer_configs(&self, own: &Identity) -> Result<(ServerConfig, ClientConfig), Error> {
-        tls::peer_configs(own, self.0.peer_ca.cert())
+    /// The authority that signs now.
+    pub fn authority(&self, ca: Ca) -> Authority {
+        self.0.current.load().authorities[ca as usize].clone()
     }
 
-    /// The files that all servers of a cluster share, as names and contents. They include private keys.
-    pub fn shared_files(&self) -> Result<Vec<(String, String)>, Error> {
-        let read = |file: String| -> Result<(String, String), Error> {
-            let path = self.0.dir.join(&file);
-            let missing = || std::io::Error::from(std::io::ErrorKind::NotFound);
-            let bytes = read_private(&path)?;
-            let bytes = bytes.ok_or_else(|| Error::Io { action: "read", path: path.clone(), source: missing() })?;
-            Ok((file, String::from_utf8_lossy(&bytes).into_owned()))
-        };
-        shared_names().map(read).collect()
+    pub fn server_ca(&self) -> Authority {
+        self.authority(Ca::Server)
+    }
+
+    pub fn client_ca(&self) -> Authority {
+        self.authority(Ca::Client)
+    }
+
+    /// The trusted authorities of one kind, now and after replacements.
+    pub fn roots(&self, ca: Ca) -> Roots {
+        self.0.roots[ca as usize].clone()
+    }
+
+    pub fn client_verifier(&self) -> ClientVerifier {
+        ClientVerifier::new(self.roots(Ca::Client))
+    }
+
+    pub fn service_keys(&self) -> ServiceKeys {
+        self.0.service_keys.clone()
+    }
+
+    pub fn secret_keys(&self) -> SecretKeys {
+        self.0.secret_keys.clone()
+    }
+
+    /// [`Self::keys`] as names and contents, for a server that joins and for snapshots.
+    pub fn shared_files(&self) -> Vec<(String, String)> {
+        self.keys().0.into_iter().collect()
     }
 
     /// Writes another server's [`Self::shared_files`] to `dir`. Other file names are refused.
     pub fn write_shared(dir: &Path, files: &[(String, String)]) -> Result<(), Error> {
-        let names: Vec<String> = shared_names().collect();
-        let complete = names.iter().all(|name| files.iter().any(|(file, _)| file == name));
-        if !complete || files.len() != names.len() {
-            return Err(Error::Certificate("the server sent an incomplete or unknown set of shared keys".to_owned()));
-        }
+        let keys = KeySet(files.iter().cloned().collect());
+        keys.check_names()?;
         private_dir(dir)?;
-        files.iter().try_for_each(|(file, contents)| write_private(&dir.join(file), contents.as_bytes()))
+        folder::write(dir, &keys)
     }
 
-    /// Signs ServiceAccount tokens.
-    pub fn service_account_key(&self) -> &KeyPair {
-        &self.0.service_account
+    /// TLS configurations for both sides of connections between servers.
+    pub fn peer_configs(&self, own: &Identity) -> Result<(ServerConfig, ClientConfig), Error> {
+        tls::peer_configs(own, self.roots(Ca::Peer))
     }
 
     /// The identity that the API server presents.
@@ -131,147 +220,48 @@ impl Pki {
 
     /// Replaces the serving certificate if its names have changed or it expires soon. Running servers use the new one.
     pub fn refresh_serving(&self, options: &Options) -> Result<(), Error> {
-        let leaf = serving_leaf(&self.0.dir, &self.0.server_ca, options)?;
-        self.0.serving.replace(&leaf)
+        let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let loaded = self.0.current.load();
+        self.0.serving.replace_with_chain(&loaded.serving_leaf(&self.0.dir, options)?, &loaded.keys.chain(Ca::Server))
     }
 
-    /// The API server's TLS configuration. Clients may present a certificate of the client CA.
+    /// The API server's TLS configuration. It leaves client certificates to [`Self::client_verifier`].
     pub fn server_config(&self) -> Result<ServerConfig, Error> {
-        let cas = [self.0.client_ca.cert(), self.0.request_header_ca.cert()];
-        tls::server_config(&self.0.serving, tls::roots(cas)?)
+        tls::api_server_config(&self.0.serving)
     }
 
     /// TLS for a client of the API server or of a kubelet that presents `leaf`.
     pub fn client_config(&self, leaf: &Leaf) -> Result<ClientConfig, Error> {
-        tls::client_config(tls::roots([self.0.server_ca.cert()])?, Some(&Identity::new(leaf)?))
+        tls::client_config(self.roots(Ca::Server), Some(&Identity::new(leaf)?))
     }
 
-    /// A client certificate, kept in `<file>.crt` and `<file>.key`. It is replaced if its subject differs or it expires
-    /// soon.
+    /// A certificate that is kept on disk, with the chain of its authority. It is replaced if its subject or authority
+    /// differs or it expires soon.
+    pub(crate) fn leaf(&self, ca: Ca, wanted: &Wanted<'_>) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
+        let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let loaded = self.0.current.load();
+        Ok((loaded.leaf(&self.0.dir, ca, wanted)?, loaded.keys.chain(ca)))
+    }
+
+    /// A client certificate, kept in `<file>.crt` and `<file>.key`.
     pub fn client_leaf(&self, file: &str, common_name: &str, orgs: &[&str]) -> Result<Leaf, Error> {
-        kept_leaf(&self.0.dir, file, &self.0.client_ca, Usage::Client, common_name, orgs, &Sans::default())
+        let wanted = Wanted { file, usage: Usage::Client, common_name, orgs, unit: "", sans: &Sans::default() };
+        Ok(self.leaf(Ca::Client, &wanted)?.0)
     }
 
-    /// The same from the authority that aggregated API servers trust for requests of this API server.
-    pub fn front_leaf(&self, file: &str, common_name: &str) -> Result<Leaf, Error> {
-        kept_leaf(&self.0.dir, file, &self.0.request_header_ca, Usage::Client, common_name, &[], &Sans::default())
+    /// The certificate for the administrator's kubeconfig.
+    pub fn admin_leaf(&self) -> Result<Leaf, Error> {
+        let (keys, sans) = (self.keys(), &Sans::default());
+        let wanted = Wanted {
+            file: "client-admin",
+            usage: Usage::Client,
+            common_name: ADMIN.0,
+            orgs: &[ADMIN.1],
+            unit: keys.admin_epoch(),
+            sans,
+        };
+        Ok(self.leaf(Ca::Client, &wanted)?.0)
     }
-
-    /// The same for a server, such as the kubelet of this machine.
-    pub fn server_leaf(&self, file: &str, common_name: &str, orgs: &[&str], sans: &Sans) -> Result<Leaf, Error> {
-        kept_leaf(&self.0.dir, file, &self.0.server_ca, Usage::Server, common_name, orgs, sans)
-    }
-}
-
-/// The names of the files that all servers share.
-fn shared_names() -> impl Iterator<Item = String> {
-    let pairs = ["server-ca", "client-ca", "request-header-ca", "peer-ca"];
-    let pairs = pairs.into_iter().flat_map(|name| [format!("{name}.crt"), format!("{name}.key")]);
-    pairs.chain(["service.key".to_owned()])
-}
-
-fn serving_leaf(dir: &Path, ca: &Authority, options: &Options) -> Result<Leaf, Error> {
-    let sans = Sans { hostnames: options.hostnames.clone(), ips: options.ips.clone() };
-    kept_leaf(dir, "serving-kube-apiserver", ca, Usage::Server, "kube-apiserver", &[], &sans)
-}
-
-fn load_or_create_ca(dir: &Path, file: &str, common_name: &str) -> Result<Authority, Error> {
-    let (cert_path, key_path) = (dir.join(format!("{file}.crt")), dir.join(format!("{file}.key")));
-    let cert = read_private(&cert_path)?;
-    let key = load_or_create_key(&key_path, cert.is_some().then_some(&cert_path), REMEDY_CA)?;
-    let Some(cert) = cert else {
-        let authority = Authority::with_key(common_name, key)?;
-        write_private(&cert_path, authority.cert_pem().as_bytes())?;
-        return Ok(authority);
-    };
-    let authority = Authority::from_pem(&cert, key)
-        .map_err(|error| Error::Unreadable {
-            path: cert_path.clone(),
-            what: "usable certificate",
-            why: error.to_string(),
-            remedy: REMEDY_CA,
-        })?
-        .ok_or(Error::Mismatch { cert: cert_path.clone(), key: key_path, remedy: REMEDY_CA })?;
-    let end = not_after(authority.cert())?;
-    if end <= SystemTime::now() {
-        let at = x509_cert::time::Time::try_from(end)?.to_string();
-        return Err(Error::Expired { path: cert_path, at, remedy: REMEDY_CA });
-    }
-    Ok(authority)
-}
-
-/// Loads a key, or creates one. If `cert` exists, its missing key is an error, since a new key would not match.
-fn load_or_create_key(path: &Path, cert: Option<&PathBuf>, remedy: &'static str) -> Result<KeyPair, Error> {
-    match (read_private(path)?, cert) {
-        (Some(pem), _) => KeyPair::from_pem(&pem).map_err(|error| Error::Unreadable {
-            path: path.to_owned(),
-            what: "usable private key",
-            why: error.to_string(),
-            remedy,
-        }),
-        (None, Some(cert)) => Err(Error::KeyMissing { cert: cert.clone(), key: path.to_owned(), remedy }),
-        (None, None) => {
-            let key = KeyPair::generate()?;
-            write_private(path, key.to_pem().as_bytes())?;
-            Ok(key)
-        }
-    }
-}
-
-/// Writes the key before the certificate and keeps it when the certificate is renewed, so that a crash in between does
-/// no harm.
-fn kept_leaf(
-    dir: &Path,
-    file: &str,
-    ca: &Authority,
-    usage: Usage,
-    common_name: &str,
-    orgs: &[&str],
-    sans: &Sans,
-) -> Result<Leaf, Error> {
-    let (cert_path, key_path) = (dir.join(format!("{file}.crt")), dir.join(format!("{file}.key")));
-    let existing = read_private(&cert_path)?;
-    let key = load_or_create_key(&key_path, existing.is_some().then_some(&cert_path), REMEDY_LEAF)?;
-    if let Some(pem) = existing {
-        let cert = CertificateDer::from_pem_slice(&pem).map_err(|error| Error::Unreadable {
-            path: cert_path.clone(),
-            what: "certificate",
-            why: error.to_string(),
-            remedy: REMEDY_LEAF,
-        })?;
-        if matches_key(&cert, &key) == Some(false) {
-            return Err(Error::Mismatch { cert: cert_path, key: key_path, remedy: REMEDY_LEAF });
-        }
-        if is_fresh(&cert, ca, common_name, orgs, sans) {
-            return Ok(Leaf { cert, key });
-        }
-    }
-    let leaf = ca.issue(usage, common_name, orgs, &sans.clone().normalized(), key)?;
-    write_private(&cert_path, leaf.cert_pem().as_bytes())?;
-    Ok(leaf)
-}
-
-fn matches_key(cert: &CertificateDer<'_>, key: &KeyPair) -> Option<bool> {
-    use x509_parser::prelude::{FromDer, X509Certificate};
-    let (_, parsed) = X509Certificate::from_der(cert).ok()?;
-    Some(parsed.public_key().raw == key.spki())
-}
-
-/// Returns false if a new certificate is needed: the authority, the subject or the names differ, it expires soon, or it
-/// is not valid yet because the clock was wrong.
-fn is_fresh(cert: &CertificateDer<'_>, ca: &Authority, common_name: &str, orgs: &[&str], sans: &Sans) -> bool {
-    use x509_parser::prelude::{FromDer, X509Certificate};
-    let Ok((_, parsed)) = X509Certificate::from_der(cert) else { return false };
-    let Ok((_, ca_cert)) = X509Certificate::from_der(ca.cert()) else { return false };
-    let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().unwrap_or("").to_owned();
-    let subject = parsed.subject();
-    let end_is_far = not_after(cert).is_ok_and(|end| end > SystemTime::now() + RENEW_BEFORE);
-    end_is_far
-        && parsed.validity().not_before.timestamp() <= i64::try_from(usage::now().as_secs()).unwrap_or(i64::MAX)
-        && subject.iter_common_name().map(text).eq([common_name.to_owned()])
-        && subject.iter_organization().map(text).eq(orgs.iter().map(|o| (*o).to_owned()))
-        && sans_of(cert).is_ok_and(|have| have.normalized() == sans.clone().normalized())
-        && parsed.verify_signature(Some(ca_cert.public_key())).is_ok()
 }
 
 #[cfg(test)]
@@ -302,7 +292,7 @@ mod tests {
         let before = serving(&dir);
         let second = Pki::load_or_create(&dir, &options("a")).unwrap();
         assert_eq!(first.server_ca().cert(), second.server_ca().cert());
-        assert_eq!(first.service_account_key().public_key(), second.service_account_key().public_key());
+        assert_eq!(first.service_keys().current().0.public_key(), second.service_keys().current().0.public_key());
         assert_eq!(before, serving(&dir));
         Pki::load_or_create(&dir, &options("b")).unwrap();
         assert_ne!(before, serving(&dir), "other names, other certificate");
@@ -358,13 +348,14 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (first, second) = (root.path().join("a"), root.path().join("b"));
         let one = Pki::load_or_create(&first, &options("a")).unwrap();
-        let mut files = one.shared_files().unwrap();
+        let mut files = one.shared_files();
         Pki::write_shared(&second, &files).unwrap();
         let other = Pki::load_or_create(&second, &options("b")).unwrap();
         assert_eq!(one.server_ca().cert(), other.server_ca().cert());
-        assert_eq!(one.service_account_key().spki(), other.service_account_key().spki());
+        assert_eq!(one.service_keys().current().0.spki(), other.service_keys().current().0.spki());
         assert_eq!(fs::metadata(second.join("client-ca.key")).unwrap().permissions().mode() & 0o777, 0o600);
-        one.peer_configs(&Identity::new(&one.peer_leaf("coracle-peer").unwrap()).unwrap()).unwrap();
+        one.peer_configs(&Identity::new(&one.authority(Ca::Peer).issue_client("coracle-peer", &[]).unwrap()).unwrap())
+            .unwrap();
         files.push(("../evil".to_owned(), String::new()));
         assert!(Pki::write_shared(&root.path().join("c"), &files).is_err());
         files.truncate(3);

@@ -1,21 +1,20 @@
-//! rustls configurations whose certificates can be replaced while they are in use. New handshakes use the new
-//! certificate.
+//! rustls configurations whose certificates and authorities can be replaced while they are in use. New handshakes use
+//! the new ones.
 
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, WantsClientCert};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::{ResolvesClientCert, Resumption, WantsClientCert};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SignatureScheme};
 
 use crate::authority::Leaf;
 use crate::error::Error;
+use crate::roots::{Clients, Roots, Servers};
 
 /// ring, chosen explicitly, so that nothing depends on a process-wide default.
 pub fn provider() -> Arc<CryptoProvider> {
@@ -28,11 +27,16 @@ pub struct Identity(Arc<ArcSwap<CertifiedKey>>);
 
 impl Identity {
     pub fn new(leaf: &Leaf) -> Result<Self, Error> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(certified(leaf)?))))
+        Ok(Self(Arc::new(ArcSwap::from_pointee(certified(leaf, &[])?))))
     }
 
     pub fn replace(&self, leaf: &Leaf) -> Result<(), Error> {
-        self.0.store(Arc::new(certified(leaf)?));
+        self.replace_with_chain(leaf, &[])
+    }
+
+    /// `chain` links the certificate to authorities that its own has replaced.
+    pub(crate) fn replace_with_chain(&self, leaf: &Leaf, chain: &[CertificateDer<'static>]) -> Result<(), Error> {
+        self.0.store(Arc::new(certified(leaf, chain)?));
         Ok(())
     }
 
@@ -42,9 +46,9 @@ impl Identity {
     }
 }
 
-fn certified(leaf: &Leaf) -> Result<CertifiedKey, Error> {
+fn certified(leaf: &Leaf, chain: &[CertificateDer<'static>]) -> Result<CertifiedKey, Error> {
     let key = ring::sign::any_supported_type(&leaf.key.to_rustls())?;
-    Ok(CertifiedKey::new(vec![leaf.cert.clone()], key))
+    Ok(CertifiedKey::new([std::slice::from_ref(&leaf.cert), chain].concat(), key))
 }
 
 impl ResolvesServerCert for Identity {
@@ -64,12 +68,8 @@ impl ResolvesClientCert for Identity {
 }
 
 /// Trusts the given authorities.
-pub fn roots<'a>(cas: impl IntoIterator<Item = &'a CertificateDer<'static>>) -> Result<Arc<RootCertStore>, Error> {
-    let mut store = RootCertStore::empty();
-    for ca in cas {
-        store.add(ca.clone())?;
-    }
-    Ok(Arc::new(store))
+pub fn roots<'a>(cas: impl IntoIterator<Item = &'a CertificateDer<'static>>) -> Result<Roots, Error> {
+    Roots::new(cas.into_iter().cloned().collect())
 }
 
 /// Returns all certificates in a PEM text.
@@ -81,88 +81,56 @@ pub fn certs_from_pem(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error>
     }
 }
 
-/// Verifies client certificates against `client_cas`. Unless `required`, clients may have none and authenticate
-/// differently.
-pub fn client_verifier(client_cas: Arc<RootCertStore>, required: bool) -> Result<Arc<dyn ClientCertVerifier>, Error> {
-    let builder = WebPkiClientVerifier::builder_with_provider(client_cas, provider());
-    let builder = if required { builder } else { builder.allow_unauthenticated() };
-    builder.build().map_err(|error| Error::Certificate(error.to_string()))
+/// For a kubelet: TLS 1.2 or later, HTTP/2 preferred, optional client certificates of `client_cas`.
+pub fn server_config(identity: &Identity, client_cas: Roots) -> Result<ServerConfig, Error> {
+    config_of_server(identity, Clients::Optional(client_cas))
 }
 
-/// For a server of the Kubernetes API or a kubelet: TLS 1.2 or later, HTTP/2 preferred, optional client certificates.
-pub fn server_config(identity: &Identity, client_cas: Arc<RootCertStore>) -> Result<ServerConfig, Error> {
+/// The same for an API server. It takes any client certificate whose key the client has, and must verify it for each
+/// request: then a client with a revoked certificate gets 401, not a failed handshake.
+pub fn api_server_config(identity: &Identity) -> Result<ServerConfig, Error> {
+    config_of_server(identity, Clients::Unverified)
+}
+
+fn config_of_server(identity: &Identity, clients: Clients) -> Result<ServerConfig, Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
-        .with_client_cert_verifier(client_verifier(client_cas, false)?)
+        .with_client_cert_verifier(Arc::new(clients))
         .with_cert_resolver(Arc::new(identity.clone()));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }
 
 /// For a client that trusts `server_cas` and presents `identity`, if given. The HTTP client sets ALPN.
-pub fn client_config(server_cas: Arc<RootCertStore>, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
-        .with_root_certificates(server_cas);
-    Ok(match identity {
+pub fn client_config(server_cas: Roots, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
+    let builder = client_builder(Servers(Some(server_cas)))?;
+    let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(Arc::new(identity.clone())),
         None => builder.with_no_client_auth(),
-    })
+    };
+    // A resumed session would keep the certificates of the first one.
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+fn client_builder(servers: Servers) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(servers)))
 }
 
 /// For a client that trusts any server. Use it only for data that is verified otherwise, such as the CA certificate
 /// with the hash in a join token, and for benchmarks.
 pub fn unverified_client() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(Anyone(provider()))))
+    client_builder(Servers(None))
 }
 
-/// Checks that the server has the key of its certificate, but not the certificate itself.
-#[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Anyone {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-/// For servers that connect to each other. Each side requires a certificate of `ca` from the other.
-pub fn peer_configs(identity: &Identity, ca: &CertificateDer<'static>) -> Result<(ServerConfig, ClientConfig), Error> {
-    let roots = roots([ca])?;
-    let server = ServerConfig::builder_with_provider(provider())
+/// For servers that connect to each other. Each side requires a certificate of `cas` from the other.
+pub fn peer_configs(identity: &Identity, cas: Roots) -> Result<(ServerConfig, ClientConfig), Error> {
+    let mut server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(client_verifier(roots.clone(), true)?)
+        .with_client_cert_verifier(Arc::new(Clients::Required(cas.clone())))
         .with_cert_resolver(Arc::new(identity.clone()));
-    Ok((server, client_config(roots, Some(identity))?))
+    server.send_tls13_tickets = 0;
+    Ok((server, client_config(cas, Some(identity))?))
 }

@@ -106,7 +106,7 @@ impl BuilderProfile for Profile {
         // Critical in all certificates, as upstream has it.
         add((true, &BasicConstraints { ca: is_ca, path_len_constraint: None }).to_extension(subject, &[])?);
         add(SubjectKeyIdentifier::try_from(spk)?.to_extension(subject, &[])?);
-        if !is_ca {
+        if self.issuer.is_some() {
             add(AuthorityKeyIdentifier::try_from(issuer_spk)?.to_extension(subject, &[])?);
         }
         if !self.sans.is_empty() {

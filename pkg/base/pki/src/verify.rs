@@ -1,17 +1,17 @@
 //! Verifies client certificates and returns the user that they identify.
 
-use std::sync::Arc;
 use std::time::SystemTime;
 
-use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::x509::X509Name;
 
 use crate::authority::not_after;
 use crate::error::Error;
-use crate::tls::client_verifier;
+use crate::roots::Roots;
+
+/// The subject of the certificate in the administrator's kubeconfig.
+pub(crate) const ADMIN: (&str, &str) = ("system:admin", "system:masters");
 
 /// The subject of a verified client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,25 +27,52 @@ pub struct ClientSubject {
 
 /// Verifies client certificates against a set of authorities.
 #[derive(Clone, Debug)]
-pub struct ClientVerifier(Arc<dyn ClientCertVerifier>);
+pub struct ClientVerifier(Roots);
 
 impl ClientVerifier {
-    pub fn new(client_cas: Arc<RootCertStore>) -> Result<Self, Error> {
-        client_verifier(client_cas, true).map(Self)
+    pub fn new(client_cas: Roots) -> Self {
+        Self(client_cas)
+    }
+
+    pub fn roots(&self) -> &Roots {
+        &self.0
+    }
+
+    /// A result of [`Self::verify`] may be kept while this stays the same.
+    pub fn version(&self) -> u64 {
+        self.0.current().version
+    }
+
+    /// Returns when a replacement of the authorities leaves `chain` refused. Never returns for a client without one.
+    pub async fn until_refused(&self, chain: &[CertificateDer<'_>]) {
+        let mut changes = self.0.changes();
+        while !chain.is_empty() && changes.changed().await.is_ok() {
+            if self.verify(chain).is_err() {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// `chain` begins with the client's own certificate.
     pub fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<ClientSubject, Error> {
         let (leaf, intermediates) = chain.split_first().ok_or(Error::Certificate("no certificate".to_owned()))?;
-        self.0.verify_client_cert(leaf, intermediates, UnixTime::now())?;
+        let trusted = self.0.current();
+        trusted.clients.verify_client_cert(leaf, intermediates, UnixTime::now())?;
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| Error::Certificate(e.to_string()))?;
         let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().unwrap_or("").to_owned();
-        Ok(ClientSubject {
+        let subject = ClientSubject {
             common_name: parsed.subject().iter_common_name().next().map(text).unwrap_or_default(),
             organizations: parsed.subject().iter_organization().map(text).collect(),
             uid: uid_of(parsed.subject())?,
             not_after: not_after(leaf)?,
-        })
+        };
+        let is_admin = subject.common_name == ADMIN.0 && subject.organizations.iter().any(|group| group == ADMIN.1);
+        let epoch = parsed.subject().iter_organizational_unit().next().map(text).unwrap_or_default();
+        if is_admin && epoch < trusted.admin_epoch {
+            return Err(Error::Certificate("the administrator's certificate was revoked".to_owned()));
+        }
+        Ok(subject)
     }
 }
 

@@ -44,7 +44,11 @@ fn trust_is_mutual_and_optional_for_clients() {
     assert!(connect(server(), pki::tls::client_config(roots(), None).unwrap()).unwrap().is_empty());
 
     let stranger: Leaf = Authority::generate("elsewhere").unwrap().issue_client("admin", &["system:masters"]).unwrap();
-    assert!(connect(server(), pki.client_config(&stranger).unwrap()).is_err());
+    // The API completes the handshake, so that it can answer with 401. Other servers refuse it.
+    let seen = connect(server(), pki.client_config(&stranger).unwrap()).unwrap();
+    assert_eq!(seen, std::slice::from_ref(&stranger.cert));
+    let strict = pki::tls::server_config(pki.serving(), pki.roots(pki::Ca::Client)).unwrap();
+    assert!(connect(strict, pki.client_config(&stranger).unwrap()).is_err());
 
     let elsewhere = Authority::generate("elsewhere").unwrap();
     let suspicious = pki::tls::client_config(pki::tls::roots([elsewhere.cert()]).unwrap(), None).unwrap();

@@ -170,7 +170,7 @@ impl SnapshotKeeper {
 impl Source {
     /// The whole cluster at this moment. The state is shared with the running store, not copied.
     fn contents(&self) -> Result<Contents, Error> {
-        let mut files = self.pki.shared_files()?;
+        let mut files = self.pki.shared_files();
         let token = std::fs::read_to_string(&self.token).map_err(Error::io(&self.token))?;
         files.push((restore::TOKEN.to_owned(), token));
         let header = Header {

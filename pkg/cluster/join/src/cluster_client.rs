@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{Error, ServerProblem, TokenProblem};
-use crate::protocol::{KeysRequest, MemberRequest, SharedKeys};
+use crate::protocol::{ClusterInfo, KeysRequest, MemberRequest, SharedKeys};
 
 const USER_AGENT: &str = "coracle-join";
 /// How long to wait for a server that is starting, and the pause between attempts.
@@ -20,12 +20,16 @@ const STARTING_PAUSE: Duration = Duration::from_millis(200);
 /// How long a single request may take. A server's port is open before it serves, and the server may be waiting for
 /// others itself. The slowest request is a change of members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Anything larger is not a certificate file.
 const AUTHORITY_BYTES_MAX: usize = 64 << 10;
 
 /// A cluster that this machine joins.
+#[derive(Clone)]
 pub struct ClusterClient {
     servers: Servers,
+    /// That authority at first, and later those of the cluster info.
+    roots: pki::Roots,
     /// The certificate of the servers' authority, PEM.
     ca_pem: String,
     url: String,
@@ -59,17 +63,46 @@ impl ClusterClient {
                 "the token has no CA hash, so the server's identity is not verified; use a full token (K10…)"
             ),
         }
-        Ok(Self { servers, ca_pem, url: url.to_owned(), token: Some(token) })
+        Ok(Self { servers, roots: roots_of(&ca_pem)?, ca_pem, url: url.to_owned(), token: Some(token) })
     }
 
     /// Connects to a cluster that this machine joined earlier, whose authority it knows.
     pub fn known(url: &str, token: Option<&str>, servers_file: PathBuf, ca_pem: String) -> Result<Self, Error> {
         let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
         let token = token.map(JoinToken::parse).transpose().map_err(|why| Error::Token(TokenProblem::Form(why)))?;
-        if token.as_ref().is_some_and(|token| !token.trusts(&ca_pem)) {
-            return Err(Error::Token(TokenProblem::NotThisMachine));
+        Ok(Self {
+            servers: Servers::new(&address, Some(servers_file)),
+            roots: roots_of(&ca_pem)?,
+            ca_pem,
+            url: url.to_owned(),
+            token,
+        })
+    }
+
+    /// Checks that the token is for this cluster: its hash must be that of the authority at the time of the join, of a
+    /// trusted one, or of a successor that a trusted server names.
+    pub(crate) async fn check_token(&self) -> Result<(), Error> {
+        let Some(token) = &self.token else { return Ok(()) };
+        let trusted = pki::tls::certs_from_pem(self.roots.to_pem().as_bytes())?;
+        if token.trusts(&self.ca_pem) || trusted.iter().any(|cert| token.trusts(&pki::to_pem("CERTIFICATE", cert))) {
+            return Ok(());
         }
-        Ok(Self { servers: Servers::new(&address, Some(servers_file)), ca_pem, url: url.to_owned(), token })
+        let named =
+            tokio::time::timeout(SUCCESSOR_TIMEOUT, raw::get(&self.connect(None)?.client(USER_AGENT), AUTHORITY_PATH))
+                .await;
+        if matches!(named, Ok(Ok(pem)) if token.trusts(&pem)) {
+            Ok(())
+        } else {
+            Err(Error::Token(TokenProblem::NotThisMachine))
+        }
+    }
+
+    /// Trusts the servers' authorities in `info` from now on.
+    pub(crate) fn follow(&self, info: &ClusterInfo) -> Result<(), Error> {
+        if !info.server_ca.is_empty() {
+            self.roots.replace(pki::tls::certs_from_pem(info.server_ca.as_bytes())?, "")?;
+        }
+        Ok(())
     }
 
     /// The cluster's servers.
@@ -84,8 +117,7 @@ impl ClusterClient {
 
     /// Connections to the cluster's servers that present `identity`, if there is one.
     pub fn connect(&self, identity: Option<&pki::Identity>) -> Result<Balanced, Error> {
-        let certs = pki::tls::certs_from_pem(self.ca_pem.as_bytes())?;
-        Ok(Balanced::new(self.servers.clone(), pki::tls::client_config(pki::tls::roots(&certs)?, identity)?))
+        Ok(Balanced::new(self.servers.clone(), pki::tls::client_config(self.roots.clone(), identity)?))
     }
 
     /// A client that authenticates with the token.
@@ -132,6 +164,10 @@ impl ClusterClient {
     pub fn explain(&self, error: &kube::Error) -> Error {
         explain(&self.url, error)
     }
+}
+
+fn roots_of(pem: &str) -> Result<pki::Roots, Error> {
+    Ok(pki::Roots::new(pki::tls::certs_from_pem(pem.as_bytes())?)?)
 }
 
 /// Repeats a request while the server says that it is starting, within a limit.

@@ -7,6 +7,7 @@
 
 mod cluster_client;
 mod error;
+mod new_keys;
 pub mod node;
 mod node_certificate;
 pub mod protocol;

@@ -11,10 +11,11 @@ use client::{Balanced, Informers};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::task::supervise;
-use pki::{Identity, Leaf, Sans, SignerName};
+use pki::{ClientVerifier, Identity, Leaf, Sans, SignerName};
 
 use crate::cluster_client::ClusterClient;
-use crate::error::Error;
+use crate::error::{Error, TokenProblem};
+use crate::new_keys::NewKeys;
 use crate::node_certificate::NodeCertificate;
 use crate::protocol::ClusterInfo;
 use crate::serving_certificate;
@@ -101,6 +102,8 @@ pub struct JoinedNode {
     node_name: String,
     certificate: NodeCertificate,
     leaf: Leaf,
+    /// Presents that certificate, and later ones.
+    own: Identity,
 }
 
 impl JoinedNode {
@@ -110,8 +113,8 @@ impl JoinedNode {
         let is_new = folder.load().is_none();
         let joined = async {
             let certificate = folder.client_certificate(agent.node_name);
-            let leaf = certificate.load()?;
-            let (cluster, info) = find_cluster(agent, &folder, leaf.as_ref()).await?;
+            let mut leaf = certificate.load()?;
+            let (cluster, info) = find_cluster(agent, &folder, &mut leaf).await?;
             info.check_backend(agent.flannel_backend)?;
             let leaf = match leaf {
                 Some(leaf) => leaf,
@@ -125,13 +128,21 @@ impl JoinedNode {
             }
         });
         let (cluster, info, certificate, leaf) = joined?;
-        Ok(Self { info, cluster, folder, node_name: agent.node_name.to_owned(), certificate, leaf })
+        Ok(Self {
+            own: Identity::new(&leaf)?,
+            info,
+            cluster,
+            folder,
+            node_name: agent.node_name.to_owned(),
+            certificate,
+            leaf,
+        })
     }
 
     /// Connects to the servers as this node. All of its components share these connections. Until shutdown, its
     /// certificate is renewed and the list of servers updated.
     pub fn connect(&self, shutdown: &Shutdown) -> Result<Balanced, Error> {
-        let own = Identity::new(&self.leaf)?;
+        let own = self.own.clone();
         let servers = self.cluster.connect(Some(&own))?;
         self.keep_client_certificate(own, &servers, shutdown);
         let (list, informers) =
@@ -156,13 +167,14 @@ impl JoinedNode {
         });
     }
 
-    /// The identity that the kubelet presents at `ips`, renewed until shutdown. Requests are made through `servers`.
-    pub fn kubelet_identity(
+    /// The identity that the kubelet presents at `ips`, and the verifier of its clients. Both are kept up to date until
+    /// shutdown, with requests through `servers`.
+    pub fn kubelet_tls(
         &self,
         ips: Vec<IpAddr>,
         servers: &Balanced,
         shutdown: &Shutdown,
-    ) -> Result<Identity, Error> {
+    ) -> Result<(Identity, ClientVerifier), Error> {
         let certificate = NodeCertificate {
             dir: self.folder.0.clone(),
             file: "serving-kubelet",
@@ -170,15 +182,29 @@ impl JoinedNode {
             node: self.node_name.clone(),
             sans: Sans { hostnames: vec![self.node_name.clone()], ips },
         };
-        serving_certificate::keep(certificate, servers.client("kubelet"), shutdown)
+        let serving = serving_certificate::keep(certificate.clone(), servers.client("kubelet"), shutdown)?;
+        let clients = pki::Roots::new(pki::tls::certs_from_pem(self.info.client_ca.as_bytes())?)?;
+        let new_keys = NewKeys {
+            client: servers.client("kubelet"),
+            cluster: self.cluster.clone(),
+            info_file: self.folder.info(),
+            clients: clients.clone(),
+            own: (self.certificate.clone(), self.own.clone()),
+            serving: (certificate, serving.clone()),
+        };
+        new_keys.trust(&self.info)?;
+        let stop = shutdown.clone();
+        supervise("keys of the cluster", shutdown, move || new_keys.clone().follow(stop.clone()));
+        Ok((serving, ClientVerifier::new(clients)))
     }
 }
 
-/// Finds the cluster and reads its info. If no server answers, the info of an earlier start is used.
+/// Finds the cluster and reads its info. If no server answers, the info of an earlier start is used. A `leaf`
+/// that the cluster refuses is dropped, if a token can get another.
 async fn find_cluster(
     agent: &Agent<'_>,
     folder: &ClusterFolder,
-    leaf: Option<&Leaf>,
+    leaf: &mut Option<Leaf>,
 ) -> Result<(ClusterClient, ClusterInfo), Error> {
     let Some((ca_pem, saved)) = folder.load() else {
         let cluster =
@@ -186,11 +212,24 @@ async fn find_cluster(
         let info = cluster_info(&cluster, None).await?;
         pki::write_private(&folder.authority(), cluster.ca_pem().as_bytes())?;
         folder.save(&info)?;
+        cluster.follow(&info)?;
         return Ok((cluster, info));
     };
     let cluster = ClusterClient::known(agent.server, agent.token, folder.servers(), ca_pem)?;
-    match tokio::time::timeout(SERVERS_TIMEOUT, cluster_info(&cluster, leaf)).await {
+    cluster.follow(&saved)?;
+    cluster.check_token().await?;
+    let asking = async {
+        match cluster_info(&cluster, leaf.as_ref()).await {
+            // The authorities were replaced while this node was away.
+            Err(Error::Token(TokenProblem::Unknown(_))) if leaf.is_some() && agent.token.is_some() => {
+                cluster_info(&cluster, None).await.inspect(|_| *leaf = None)
+            }
+            answer => answer,
+        }
+    };
+    match tokio::time::timeout(SERVERS_TIMEOUT, asking).await {
         Ok(Ok(info)) => {
+            cluster.follow(&info)?;
             // A full disk must not keep the node from starting.
             if let Err(error) = folder.save(&info) {
                 tracing::warn!(error = error.to_string(), "cannot save the cluster info");
@@ -228,6 +267,8 @@ mod tests {
         let data_dir = dir.path().join("data");
         let folder = ClusterFolder::create(&data_dir).expect("created");
         let info = ClusterInfo {
+            server_ca: String::new(),
+            admin_epoch: String::new(),
             ranges: crate::protocol::ClusterRanges {
                 cluster_cidr: "10.42.0.0/16".parse().expect("a range"),
                 service_cidr: "10.43.0.0/16".parse().expect("a range"),

@@ -141,9 +141,9 @@ mod tests {
         let server = dir.path().join("server");
         begin(Vec::new()).await.expect_err("keys are missing");
         assert!(!server.exists());
-        begin(others.shared_files().expect("keys")).await.expect("joining");
+        begin(others.shared_files()).await.expect("joining");
         assert!(server.join("tls/peer-ca.key").exists() && server.join("token").exists());
-        begin(others.shared_files().expect("keys")).await.expect("joining again");
+        begin(others.shared_files()).await.expect("joining again");
         ServerFolder::of(dir.path()).complete_join().expect("completed");
         let error = begin(Vec::new()).await.expect_err("it has joined").to_string();
         assert!(error.contains("holds keys of another cluster"), "{error}");

@@ -58,7 +58,7 @@ impl Members {
             )));
         }
         check(request, &self.settings, known, SystemClock.wall().as_secs()).map_err(Error::Refused)?;
-        Ok(SharedKeys { files: self.pki.shared_files()? })
+        Ok(SharedKeys { files: self.pki.shared_files() })
     }
 
     /// Makes the server `name` a member, if it can be reached.

@@ -139,17 +139,31 @@ fn element(port: &PortMapping, family: Family) -> Result<Option<(&'static str, S
     Ok(family.includes(address).then(|| ("hostports_of_address", key())))
 }
 
+/// `0.0.0.0` and `::` each stand for all addresses of both families, unless the pod names the port for both.
+fn has_own_mapping(record: &Record, port: &PortMapping, family: Family) -> bool {
+    let all = if family == Family::V4 { "0.0.0.0" } else { "::" };
+    let is_twin = |other: &PortMapping| {
+        other.host_ip == all && other.host_port == port.host_port && other.protocol.eq_ignore_ascii_case(&port.protocol)
+    };
+    port.host_ip != all && matches!(port.host_ip.as_str(), "" | "0.0.0.0" | "::") && record.ports.iter().any(is_twin)
+}
+
 /// The elements of each port, as the arguments of nft's `create element` and `delete element`.
 fn elements(record: &Record) -> Result<Vec<String>, Error> {
     let mut elements = Vec::new();
     for port in &record.ports {
-        let before = elements.len();
+        let mut is_mapped = false;
         for address in record.addresses() {
             let Some((map, key)) = element(port, address.family())? else { continue };
+            if has_own_mapping(record, port, address.family()) {
+                is_mapped = true;
+                continue;
+            }
             let (ip, target) = (prefix(address.family()), port.container_port);
             elements.push(format!("{ip} {TABLE} {map} {{ {key} : {address} . {target} }}"));
+            is_mapped = true;
         }
-        if elements.len() == before {
+        if !is_mapped {
             let family = record.address.family().other();
             return Err(Error::Config(format!(
                 "hostIP {} is not usable: the pod has no {family} address",
@@ -231,5 +245,16 @@ mod tests {
         let record: Record = serde_json::from_str(text).unwrap();
         assert_eq!(record.addresses().count(), 1);
         assert_eq!(serde_json::to_string(&record).unwrap(), text);
+    }
+
+    #[test]
+    fn a_port_for_both_families_has_one_mapping_in_each() {
+        let port = |ip: &str, target: u16| serde_json::json!({ "hostPort": 7101, "containerPort": target, "protocol": "tcp", "hostIP": ip });
+        let ports = serde_json::from_value(serde_json::json!([port("0.0.0.0", 80), port("::", 86)])).unwrap();
+        let mut record = Record { address: "10.42.0.5".parse().unwrap(), secondary: None, ports };
+        let four = "ip coracle_cni hostports { tcp . 7101 : 10.42.0.5 . 80 }";
+        assert_eq!(elements(&record).unwrap(), [four]);
+        record.secondary = "fd00::5".parse().ok();
+        assert_eq!(elements(&record).unwrap(), [four, "ip6 coracle_cni hostports { tcp . 7101 : fd00::5 . 86 }"]);
     }
 }

@@ -12,7 +12,7 @@ use reachability::Unreachable;
 use crate::types::PortReference;
 
 /// The protocol that a Service's port expects.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Protocol {
     #[default]
     Http1,
@@ -20,6 +20,7 @@ pub enum Protocol {
     Http2,
     /// HTTP/1 with TLS.
     Https,
+    Http2Tls,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -78,11 +79,11 @@ impl Backend {
     }
 }
 
-/// A port of a Service, and whether only gRPC is sent there.
+/// A port of a Service, and the protocol of a route that overrides the port's own.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct BackendPort {
     pub port: PortReference,
-    pub is_grpc: bool,
+    pub protocol: Option<Protocol>,
 }
 
 /// Returns the ready endpoints of a port, or those that still serve while they stop if none is ready.
@@ -105,12 +106,11 @@ pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<End
             }
         }
     }
-    let protocol = match service_port.app_protocol.as_str() {
+    let protocol = wanted.protocol.unwrap_or(match service_port.app_protocol.as_str() {
         "kubernetes.io/h2c" => Protocol::Http2,
-        _ if wanted.is_grpc => Protocol::Http2,
         "https" | "HTTPS" | "kubernetes.io/wss" => Protocol::Https,
         _ => Protocol::Http1,
-    };
+    });
     Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }), nodes }
 }
 
@@ -175,7 +175,7 @@ mod tests {
             ("web", 0, &[], ""),
         ];
         for (name, number, slices, expected) in cases {
-            let port = BackendPort { port: PortReference { name: name.to_owned(), number }, is_grpc: false };
+            let port = BackendPort { port: PortReference { name: name.to_owned(), number }, protocol: None };
             let found = find_endpoints(&port, &service, slices);
             let addresses: Vec<String> = found.addresses.iter().map(ToString::to_string).collect();
             assert_eq!(addresses.join(" "), expected, "port {name}{number}");

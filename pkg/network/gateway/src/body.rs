@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -10,6 +11,9 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, Sleep};
+
+use crate::refusal::Refusal;
 
 /// How many frames a copy may lag behind. A slower one is given up, so that it never delays the request itself.
 const COPY_LAG_MAX: usize = 64;
@@ -19,7 +23,28 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// `None` is the regular end.
 type Copied = Option<Frame<Bytes>>;
 
+/// Measures how long a body has no next frame.
+pub struct Silence {
+    limit: Option<Duration>,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl Silence {
+    pub fn new(limit: Option<Duration>) -> Self {
+        Self { limit, timer: None }
+    }
+
+    fn is_too_long<T>(&mut self, polled: &Poll<T>, cx: &mut Context<'_>) -> bool {
+        let Some(limit) = self.limit.filter(|_| polled.is_pending()) else {
+            self.timer = None;
+            return false;
+        };
+        self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit))).as_mut().poll(cx).is_ready()
+    }
+}
+
 enum Input {
+    Empty,
     Client(Incoming),
     Copy { frames: mpsc::Receiver<Copied>, size: SizeHint, is_over: bool },
 }
@@ -28,11 +53,42 @@ struct Source {
     input: Input,
     is_started: bool,
     copies: Vec<mpsc::Sender<Copied>>,
+    /// How many more bytes the route allows.
+    allowance: u64,
+    silence: Silence,
+    /// When the endpoint took the last frame; `None` while it waits for the client.
+    taken_at: Option<Instant>,
+    is_sent: bool,
+    fault: Option<Refusal>,
 }
 
 impl Source {
     fn new(input: Input) -> Self {
-        Self { input, is_started: false, copies: Vec::new() }
+        Self {
+            is_sent: input.is_end(),
+            input,
+            is_started: false,
+            copies: Vec::new(),
+            allowance: u64::MAX,
+            silence: Silence::new(None),
+            taken_at: Some(Instant::now()),
+            fault: None,
+        }
+    }
+
+    /// Applies the limits to the client's next frame.
+    fn judge(
+        &mut self,
+        polled: &Poll<Option<hyper::Result<Frame<Bytes>>>>,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        self.taken_at = polled.is_ready().then(Instant::now);
+        self.is_sent = matches!(polled, Poll::Ready(None)) || self.input.is_end();
+        if let Poll::Ready(Some(Ok(frame))) = polled {
+            let size = frame.data_ref().map_or(0, Bytes::len) as u64;
+            self.allowance = self.allowance.checked_sub(size).ok_or(Refusal::TOO_LARGE)?;
+        }
+        if self.silence.is_too_long(polled, cx) { Err(Refusal::STALLED) } else { Ok(()) }
     }
 
     /// Passes a frame on to the copies; `None` at the end.
@@ -50,8 +106,36 @@ impl Source {
 pub struct RequestBody(Arc<Mutex<Source>>);
 
 impl RequestBody {
-    pub fn new(incoming: Incoming) -> Self {
-        Self(Arc::new(Mutex::new(Source::new(Input::Client(incoming)))))
+    /// `silence` is how long the client may send nothing.
+    pub fn new(incoming: Incoming, size_limit: Option<u64>, silence: Option<Duration>) -> Self {
+        let (allowance, silence) = (size_limit.unwrap_or(u64::MAX), Silence::new(silence));
+        Self(Arc::new(Mutex::new(Source { allowance, silence, ..Source::new(Input::Client(incoming)) })))
+    }
+
+    pub fn empty() -> Self {
+        Self(Arc::new(Mutex::new(Source::new(Input::Empty))))
+    }
+
+    /// The limit that the client has broken.
+    pub fn fault(&self) -> Option<Refusal> {
+        self.0.lock().fault
+    }
+
+    /// Returns when the endpoint has not read the body for `send`, or when it has had all of it for `read`.
+    pub async fn until_overdue(&self, send: Option<Duration>, read: Option<Duration>) {
+        let Some(shortest) = send.into_iter().chain(read).min() else { return std::future::pending().await };
+        let started = Instant::now();
+        loop {
+            let due = {
+                let source = self.0.lock();
+                source.taken_at.zip(if source.is_sent { read } else { send }).map(|(at, limit)| at.max(started) + limit)
+            };
+            let (now, next) = (Instant::now(), Instant::now() + shortest);
+            if due.is_some_and(|due| due <= now) {
+                return;
+            }
+            tokio::time::sleep_until(due.map_or(next, |due| due.min(next))).await;
+        }
     }
 
     /// Returns a second body with the same contents, which arrive when this one is read.
@@ -77,7 +161,7 @@ impl Body for RequestBody {
         source.is_started = true;
         let incoming = match &mut source.input {
             Input::Client(incoming) => incoming,
-            Input::Copy { is_over: true, .. } => return Poll::Ready(None),
+            Input::Empty | Input::Copy { is_over: true, .. } => return Poll::Ready(None),
             Input::Copy { frames, is_over, .. } => {
                 let copied = std::task::ready!(frames.poll_recv(cx));
                 *is_over = !matches!(copied, Some(Some(_)));
@@ -87,7 +171,13 @@ impl Body for RequestBody {
                 });
             }
         };
-        let polled = std::task::ready!(Pin::new(&mut *incoming).poll_frame(cx));
+        let polled = Pin::new(&mut *incoming).poll_frame(cx);
+        if let Err(fault) = source.judge(&polled, cx) {
+            source.fault = Some(fault);
+            source.copies.clear();
+            return Poll::Ready(Some(Err(fault.1.into())));
+        }
+        let polled = std::task::ready!(polled);
         if !source.copies.is_empty() {
             let is_end = polled.is_none() || source.input.is_end();
             match &polled {
@@ -111,6 +201,7 @@ impl Body for RequestBody {
         match &self.0.lock().input {
             Input::Client(incoming) => incoming.size_hint(),
             Input::Copy { size, .. } => *size,
+            Input::Empty => SizeHint::with_exact(0),
         }
     }
 }
@@ -120,6 +211,7 @@ impl Input {
         match self {
             Self::Client(incoming) => incoming.is_end_stream(),
             Self::Copy { is_over, .. } => *is_over,
+            Self::Empty => true,
         }
     }
 }
@@ -135,6 +227,14 @@ pub enum ResponseBody {
         body: Incoming,
         _stream: Option<Stream>,
     },
+    /// One that ends with an error if the backend is silent for too long.
+    Watched(Box<Self>, Silence),
+}
+
+impl From<Bytes> for ResponseBody {
+    fn from(bytes: Bytes) -> Self {
+        Self::Own(Full::new(bytes))
+    }
 }
 
 impl Default for ResponseBody {
@@ -145,12 +245,16 @@ impl Default for ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         match self.get_mut() {
             Self::Own(body) => Pin::new(body).poll_frame(cx).map_err(|never| match never {}),
-            Self::Backend { body, .. } => Pin::new(body).poll_frame(cx),
+            Self::Backend { body, .. } => Pin::new(body).poll_frame(cx).map_err(Into::into),
+            Self::Watched(body, silence) => {
+                let polled = Pin::new(&mut **body).poll_frame(cx);
+                if silence.is_too_long(&polled, cx) { Poll::Ready(Some(Err(Refusal::SLOW.1.into()))) } else { polled }
+            }
         }
     }
 
@@ -158,6 +262,7 @@ impl Body for ResponseBody {
         match self {
             Self::Own(body) => body.is_end_stream(),
             Self::Backend { body, .. } => body.is_end_stream(),
+            Self::Watched(body, _) => body.is_end_stream(),
         }
     }
 
@@ -165,6 +270,7 @@ impl Body for ResponseBody {
         match self {
             Self::Own(body) => body.size_hint(),
             Self::Backend { body, .. } => body.size_hint(),
+            Self::Watched(body, _) => body.size_hint(),
         }
     }
 }

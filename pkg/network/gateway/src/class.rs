@@ -50,6 +50,22 @@ impl OwnClasses {
     }
 }
 
+/// Says why no controller serves an Ingress, if that is so. One that has addresses is served.
+pub fn find_missing_class(ingress: &Ingress, classes: &[Arc<IngressClass>]) -> Option<String> {
+    let is_default =
+        |class: &Arc<IngressClass>| class.metadata.annotations.get(DEFAULT_CLASS).is_some_and(|is| is == "true");
+    match ingress.metadata.annotations.get(CLASS_ANNOTATION).or(ingress.spec.ingress_class_name.as_ref()) {
+        _ if !ingress.status.load_balancer.ingress.is_empty() => None,
+        Some(name) if !classes.iter().any(|class| class.metadata.name == *name) => {
+            Some(format!("the IngressClass {name:?} does not exist. Name the class {CLASS:?} to use Coracle's gateway"))
+        }
+        None if !classes.iter().any(is_default) => {
+            Some("it names no class, and no IngressClass is the default".to_owned())
+        }
+        _ => None,
+    }
+}
+
 /// Creates the class if it is missing, as the default one unless there is another.
 pub async fn create_class(client: &Client) -> Result<(), kube::Error> {
     let api: Api<ApiIngressClass> = Api::all(client.clone());

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use client::ObjectKey;
 
-use crate::table::{PathMatch, RoutingTable};
-use crate::types::{Ingress, IngressBackend, IngressTls, ServiceBackend};
+use crate::table::{PathMatch, Pattern, RoutingTable};
+use crate::types::{Ingress, IngressBackend, IngressPath, IngressTls, ServiceBackend};
 
 /// Puts the oldest first: its routes and certificates count if others claim the same host and path.
 pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
@@ -18,15 +18,23 @@ pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
     });
 }
 
-/// Returns the routes of `ingresses`. `route` creates the one of an Ingress to a port of a Service.
+/// A path or the default backend of an Ingress.
+pub struct Claim<'a> {
+    pub ingress: &'a Ingress,
+    pub host: &'a str,
+    pub path: Option<&'a IngressPath>,
+    pub service: &'a ServiceBackend,
+}
+
+/// Returns the routes of `ingresses`. `route` creates one, and says if its path is a regular expression.
 pub fn compile_routes<R>(
     ingresses: &[Arc<Ingress>],
-    mut route: impl FnMut(&Ingress, &ServiceBackend) -> R,
+    mut route: impl FnMut(&Claim<'_>) -> (R, Option<Pattern>),
 ) -> RoutingTable<R> {
     let mut table = RoutingTable::of_ingresses();
     // A backend that is no Service has no endpoints here.
-    let mut find = |ingress: &Ingress, wanted: &IngressBackend| {
-        route(ingress, wanted.service.as_ref().unwrap_or(&ServiceBackend::default()))
+    let mut find = |ingress: &Ingress, host: &str, path: Option<&IngressPath>, wanted: &IngressBackend| {
+        route(&Claim { ingress, host, path, service: wanted.service.as_ref().unwrap_or(&ServiceBackend::default()) })
     };
     for ingress in ingresses {
         for rule in &ingress.spec.rules {
@@ -35,10 +43,13 @@ pub fn compile_routes<R>(
                     "Exact" => PathMatch::Exact(&path.path),
                     _ => PathMatch::Prefix(&path.path),
                 };
-                table.entry(&rule.host, matched).or_insert(find(ingress, &path.backend));
+                match find(ingress, &rule.host, Some(path), &path.backend) {
+                    (route, Some(pattern)) => table.add_pattern(&rule.host, pattern, route),
+                    (route, None) => _ = table.entry(&rule.host, matched).or_insert(route),
+                }
             }
             if let Some(default) = ingress.spec.default_backend.as_ref().filter(|_| !rule.host.is_empty()) {
-                table.add_default(&rule.host, find(ingress, default));
+                table.add_default(&rule.host, find(ingress, &rule.host, None, default).0);
             }
         }
     }
@@ -46,7 +57,7 @@ pub fn compile_routes<R>(
     let (with_rules, without): (Vec<_>, Vec<_>) = ingresses.iter().partition(|i| !i.spec.rules.is_empty());
     for ingress in without.into_iter().chain(with_rules) {
         if let Some(default) = &ingress.spec.default_backend {
-            table.add_default("", find(ingress, default));
+            table.add_default("", find(ingress, "", None, default).0);
         }
     }
     table
@@ -96,7 +107,9 @@ mod tests {
 
     fn compile(mut ingresses: Vec<Arc<Ingress>>) -> RoutingTable<String> {
         sort_by_age(&mut ingresses);
-        compile_routes(&ingresses, |ingress, service| format!("{}/{}", ingress.metadata.namespace, service.name))
+        compile_routes(&ingresses, |claim| {
+            (format!("{}/{}", claim.ingress.metadata.namespace, claim.service.name), None)
+        })
     }
 
     /// Checks the service for each host and path; an empty one means that nothing matches.

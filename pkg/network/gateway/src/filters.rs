@@ -6,6 +6,7 @@ use http::header::{HOST, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, StatusCode, Uri};
+use regex::bytes::Regex;
 
 use crate::Origin;
 use crate::backend::Backend;
@@ -59,9 +60,17 @@ impl HeaderChanges {
 pub enum PathChange {
     Whole(String),
     Prefix(String),
+    /// The whole path becomes a text with groups of the regular expression.
+    Pattern(Regex, String),
 }
 
 impl PathChange {
+    /// `target` names groups as nginx does, with one digit: `$1x` is the first group and an x.
+    pub fn pattern(regex: Regex, target: &str) -> Self {
+        let escaped = target.replace('$', "$$");
+        Self::Pattern(regex, (1..=9).fold(escaped, |text, n| text.replace(&format!("$${n}"), &format!("${{{n}}}"))))
+    }
+
     /// Returns the new path with the old query.
     fn apply(&self, uri: &Uri, prefix: usize) -> String {
         let mut target = match self {
@@ -70,12 +79,19 @@ impl PathChange {
                 let rest = uri.path().get(prefix..).unwrap_or_default();
                 format!("{}{rest}", start.trim_end_matches('/'))
             }
+            Self::Pattern(regex, template) => {
+                let mut path = Vec::new();
+                if let Some(groups) = regex.captures(uri.path().as_bytes()) {
+                    groups.expand(template.as_bytes(), &mut path);
+                }
+                String::from_utf8_lossy(&path).into_owned()
+            }
         };
-        if target.is_empty() {
-            target.push('/');
+        if !target.starts_with('/') {
+            target.insert(0, '/');
         }
         if let Some(query) = uri.query() {
-            target.push('?');
+            target.push(if target.contains('?') { '&' } else { '?' });
             target.push_str(query);
         }
         target

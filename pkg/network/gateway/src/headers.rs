@@ -28,6 +28,10 @@ pub fn is_framing(name: &HeaderName) -> bool {
     *name == CONTENT_LENGTH || HOP_BY_HOP.contains(name)
 }
 
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(http::header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
 fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|found| found.trim().eq_ignore_ascii_case(token))
@@ -56,7 +60,12 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
 /// Prepares a request's headers for a backend. Statements of the client about its own origin are replaced.
 pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &Origin) {
     let accepts_trailers = has_token(headers, &TE, "trailers");
+    // With both, the length is not that of the body.
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
     remove_hop_by_hop(headers);
+    headers.remove(http::header::PROXY_AUTHORIZATION);
     // The proxy itself tells the client to continue.
     headers.remove(EXPECT);
     if accepts_trailers {

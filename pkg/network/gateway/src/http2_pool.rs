@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use crate::body::{RequestBody, Stream};
-use crate::connection::{CONNECTION_WINDOW, HEADERS_MAX, STREAM_WINDOW, watch_over};
+use crate::connection::{CONNECTION_WINDOW, HEADERS_MAX, STREAM_WINDOW};
+use crate::dialer::Dialer;
 
 /// Streams per connection. Servers should accept at least this many (RFC 9113, section 6.5.2).
 const STREAMS_MAX: usize = 100;
@@ -32,20 +33,32 @@ impl Connection {
 /// The lock is held while connecting, so that simultaneous requests do not each open a connection.
 type Connections = Arc<tokio::sync::Mutex<Vec<Connection>>>;
 
-#[derive(Default)]
-pub struct Http2Pool(Mutex<HashMap<SocketAddr, Connections>>);
+pub struct Http2Pool {
+    dialer: Dialer,
+    /// By address, and whether they have TLS.
+    all: Mutex<HashMap<(SocketAddr, bool), Connections>>,
+}
 
 impl Http2Pool {
+    pub fn new(dialer: Dialer) -> Self {
+        Self { dialer, all: Mutex::default() }
+    }
+
     /// Returns a connection with a free stream, which is occupied as long as the caller keeps the [`Stream`].
-    pub async fn open(&self, address: SocketAddr) -> io::Result<(SendRequest<RequestBody>, Stream)> {
-        let connections = self.0.lock().entry(address).or_default().clone();
+    pub async fn open(&self, address: SocketAddr, is_tls: bool) -> io::Result<(SendRequest<RequestBody>, Stream)> {
+        let connections = self.all.lock().entry((address, is_tls)).or_default().clone();
         let mut connections = connections.lock().await;
         connections.retain(|connection| !connection.sender.is_closed());
         if let Some(connection) = connections.iter().find(|connection| connection.has_place()) {
             return Ok((connection.sender.clone(), connection.streams.clone()));
         }
         self.forget_closed();
-        let sender = connect(address).await?;
+        let stream = self.dialer.connect(address).await?;
+        let sender = if is_tls {
+            handshake(with_tls(stream, address).await?, address).await
+        } else {
+            handshake(stream, address).await
+        }?;
         let streams = Stream::default();
         connections.push(Connection { sender: sender.clone(), streams: streams.clone() });
         Ok((sender, streams))
@@ -53,16 +66,23 @@ impl Http2Pool {
 
     /// Removes endpoints without connections, such as pods that are gone.
     fn forget_closed(&self) {
-        self.0.lock().retain(|_, connections| {
+        self.all.lock().retain(|_, connections| {
             let is_open = |list: &Vec<Connection>| list.iter().any(|connection| !connection.sender.is_closed());
             Arc::strong_count(connections) > 1 || connections.try_lock().is_ok_and(|list| is_open(&list))
         });
     }
 }
 
-async fn connect(address: SocketAddr) -> io::Result<SendRequest<RequestBody>> {
-    let stream = TcpStream::connect(address).await?;
-    watch_over(&stream);
+async fn with_tls(stream: TcpStream, address: SocketAddr) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
+    let mut tls = pki::tls::unverified_client().map_err(io::Error::other)?.with_no_client_auth();
+    tls.alpn_protocols = vec![b"h2".to_vec()];
+    tokio_rustls::TlsConnector::from(Arc::new(tls)).connect(address.ip().into(), stream).await
+}
+
+async fn handshake<S>(stream: S, address: SocketAddr) -> io::Result<SendRequest<RequestBody>>
+where
+    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
+{
     // No pings: gRPC servers close connections that send them often.
     let (sender, connection) = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())

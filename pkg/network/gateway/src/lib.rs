@@ -8,6 +8,7 @@
 //! replaced separately: a new pod costs nothing for the routes. Services, EndpointSlices and Secrets are followed, and
 //! ports are taken, only while there is something to serve.
 
+mod annotations;
 mod backend;
 mod backends;
 mod body;
@@ -17,13 +18,19 @@ mod class;
 mod compile;
 mod connection;
 mod detour;
+mod dialer;
+mod external_auth;
 mod filters;
 mod gateway_api;
+mod guard;
 mod headers;
 mod hosts;
 mod http2_pool;
+mod ingress_rules;
 mod listener;
 mod metrics;
+mod notices;
+mod passwords;
 mod ports;
 mod proxy;
 mod refusal;
@@ -33,6 +40,7 @@ mod site;
 mod status;
 mod sync;
 mod table;
+mod target;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -68,6 +76,8 @@ pub struct Config {
     pub address: IpAddr,
     /// The name of the own node.
     pub node: String,
+    /// The ranges of all pods; none if another CNI plugin enforces network policies.
+    pub pod_ranges: Vec<ipnet::IpNet>,
     /// Whether Gateways get addresses of their own, from the controller for load balancers.
     pub has_pool: bool,
     /// The address of all servers together.
@@ -100,9 +110,13 @@ pub async fn remove_classes(client: &Client) -> Result<(), kube::Error> {
 async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) -> Result<(), Error> {
     let tasks = Tasks { own: Shutdown::new(), parent: shutdown.clone() };
     let patches = start_writers(&config, &tasks.own);
-    let proxy = Arc::new(Proxy::new(config.peers.clone(), tasks.own.clone()));
+    let (node, pod_ranges) = (config.node.clone(), config.pod_ranges.clone());
+    let identity = dialer::Identity { node, pod_ranges, ..Default::default() };
+    let proxy = Arc::new(Proxy::new(config.peers.clone(), Arc::new(identity), tasks.own.clone()));
+    let recorder =
+        client::Recorder::new(config.informers.client().clone(), "coracle-ingress", &config.node, &tasks.own);
     let ports = Ports::new(config.address, proxy.clone(), tasks.own.clone());
-    let mut sync = Sync::new(config.clone(), ingress_ports, proxy.clone(), ports, patches)?;
+    let mut sync = Sync::new(config.clone(), ingress_ports, proxy.clone(), ports, patches, recorder)?;
     let serving = async {
         sync.load().await?;
         if config.has_detour {

@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
-use http::Request;
+use component_base::http::{Activity, Answer, Places, Socket};
+use http::{Request, StatusCode};
+use http_body::Body as _;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use crate::Origin;
@@ -33,6 +34,8 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// Time for the head of an HTTP/1 request, which is also how long a connection may be idle. Load balancers in front
 /// close theirs after 60 s.
 const HEAD_LIMIT: Duration = Duration::from_secs(75);
+/// How long a client may stop reading a response.
+const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// How long open requests may take after shutdown is requested.
 pub const DRAIN_LIMIT: Duration = Duration::from_secs(8);
 
@@ -80,20 +83,19 @@ impl Listener {
 
     /// Accepts connections until `stop`. Their doors end them, and open requests go on for a while.
     pub async fn serve(self, proxy: Arc<Proxy>, doors: Arc<ArcSwap<Doors>>, stop: Shutdown) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let places = Places::new(CONNECTIONS_MAX);
         let server = Arc::new(Server { proxy, doors, http1: http1(), http2: http2() });
         while let Some(accepted) = stop.race(self.0.accept()).await {
-            match (accepted, places.clone().try_acquire_owned()) {
-                (Ok((stream, client)), Ok(place)) => {
+            match accepted.map(|(stream, client)| (stream, client, places.take(STALL_LIMIT))) {
+                Ok((stream, client, Some(place))) => {
                     let server = server.clone();
                     stop.spawn(async move {
-                        server.run(stream, client).await;
-                        drop(place);
+                        place.hold(server.run(stream, client, &place.activity)).await;
                     });
                 }
-                (Ok((_, client)), Err(_)) => tracing::warn!(%client, "too many connections; refusing another"),
+                Ok((_, client, None)) => tracing::warn!(%client, "too many connections; refusing another"),
                 // Too many open files: the listener recovers when some are closed.
-                (Err(error), _) => {
+                Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -128,7 +130,7 @@ struct Server {
 }
 
 impl Server {
-    async fn run(&self, stream: TcpStream, client: SocketAddr) {
+    async fn run(&self, stream: TcpStream, client: SocketAddr, activity: &Arc<Activity>) {
         let Some((site, door)) = stream.local_addr().ok().and_then(|local| self.doors.load().find(local)) else {
             return;
         };
@@ -137,17 +139,18 @@ impl Server {
         let ended = match &door.tls {
             Some((_, config)) => {
                 let acceptor = TlsAcceptor::from(config.clone());
-                let handshake = tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(stream));
+                let handshake =
+                    tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(Socket::new(stream, activity.clone())));
                 let Some(Ok(Ok(stream))) = door.stop.race(handshake).await else { return };
                 let session = stream.get_ref().1;
                 let is_http2 = session.alpn_protocol() == Some(b"h2");
                 origin.server_name = session.server_name().map(|name| name.to_ascii_lowercase().into());
-                self.serve(stream, is_http2, origin, &door).await
+                self.serve(stream, is_http2, origin, &door, activity).await
             }
             None => {
                 let start = tokio::time::timeout(HEAD_LIMIT, starts_with_http2(&stream));
                 let Some(Ok(Ok(is_http2))) = door.stop.race(start).await else { return };
-                self.serve(stream, is_http2, origin, &door).await
+                self.serve(Socket::new(stream, activity.clone()), is_http2, origin, &door, activity).await
             }
         };
         if let Err(error) = ended {
@@ -155,38 +158,58 @@ impl Server {
         }
     }
 
-    async fn serve<S>(&self, stream: S, is_http2: bool, origin: Origin, door: &Door) -> hyper::Result<()>
+    async fn serve<S>(
+        &self,
+        stream: S,
+        is_http2: bool,
+        origin: Origin,
+        door: &Door,
+        activity: &Arc<Activity>,
+    ) -> hyper::Result<()>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let proxy = self.proxy.clone();
+        let (proxy, active) = (self.proxy.clone(), activity.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let (proxy, origin) = (proxy.clone(), origin.clone());
-            async move { Ok::<_, Infallible>(proxy.handle(request, &origin).await) }
+            let (proxy, origin, mut running) = (proxy.clone(), origin.clone(), active.begin());
+            async move {
+                let response = proxy.handle(request, &origin).await;
+                // The applications at both ends decide how long these streams may pause.
+                let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+                if is_upgrade || crate::headers::is_grpc(response.headers()) {
+                    running.be_patient(is_upgrade);
+                }
+                let is_whole = response.body().is_end_stream();
+                Ok::<_, Infallible>(response.map(|body| Answer::new(body, is_whole, running)))
+            }
         });
         let stream = TokioIo::new(stream);
         if is_http2 {
             let connection = pin!(self.http2.serve_connection(stream, service));
-            door.drive(connection, http2::Connection::graceful_shutdown).await
+            door.drive(connection, http2::Connection::graceful_shutdown, activity).await
         } else {
             let connection = pin!(self.http1.serve_connection(stream, service).with_upgrades());
-            door.drive(connection, http1::UpgradeableConnection::graceful_shutdown).await
+            door.drive(connection, http1::UpgradeableConnection::graceful_shutdown, activity).await
         }
     }
 }
 
 impl Door {
-    /// Serves requests until the client disconnects or the door closes, after which running requests may finish.
+    /// Serves requests until the client disconnects or is idle, or the door closes, after which running requests may finish.
     async fn drive<C: Future<Output = hyper::Result<()>> + Send>(
         &self,
-        mut connection: Pin<&mut C>,
+        connection: Pin<&mut C>,
         finish: impl Fn(Pin<&mut C>),
+        activity: &Activity,
     ) -> hyper::Result<()> {
-        if let Some(ended) = self.stop.race(connection.as_mut()).await {
-            return ended;
+        let drained = async {
+            self.stop.triggered().await;
+            tokio::time::sleep(DRAIN_LIMIT).await;
+        };
+        tokio::select! {
+            ended = activity.drive(connection, finish, HEAD_LIMIT, self.stop.triggered()) => ended.unwrap_or(Ok(())),
+            () = drained => Ok(()),
         }
-        finish(connection.as_mut());
-        tokio::time::timeout(DRAIN_LIMIT, connection).await.unwrap_or(Ok(()))
     }
 }
 

@@ -1,14 +1,18 @@
 //! Handles a request: finds its route, sends it to an endpoint and passes the response on.
 
+mod guarding;
+
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
-use http::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderMap, LOCATION, UPGRADE};
+use http::header::{CONNECTION, HOST, HeaderMap, LOCATION, UPGRADE};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
@@ -16,10 +20,13 @@ use hyper_util::rt::TokioIo;
 use reachability::Peers;
 
 use crate::Origin;
-use crate::backend::Backend;
-use crate::body::{RequestBody, ResponseBody};
+use crate::backend::{Backend, Protocol};
+use crate::dialer::{CONNECT_LIMIT, Dialer, Identity};
+use crate::target::{AMBIGUOUS_PATH, host_of, normalize};
+
+use crate::body::{RequestBody, ResponseBody, Silence};
 use crate::filters::{Mirror, Redirect};
-use crate::headers::{remove_hop_by_hop, rewrite, wanted_upgrade};
+use crate::headers::{is_grpc, remove_hop_by_hop, rewrite, wanted_upgrade};
 use crate::refusal::Refusal;
 use crate::routes::{Found, Routes};
 use crate::rule::{Rule, part_of};
@@ -30,6 +37,9 @@ use crate::transport::{RESPONSE_LIMIT, SendError, Transport};
 const ATTEMPTS_MAX: usize = 3;
 /// The time for a copy of a request, whose response nobody reads.
 const MIRROR_LIMIT: Duration = Duration::from_secs(60);
+
+/// How long a client may pause within a body. Streams of gRPC have no such limit.
+const BODY_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What is known about a request besides its rule.
 struct Asked<'a> {
@@ -44,6 +54,7 @@ struct Asked<'a> {
 type Outcome = Result<Response<ResponseBody>, Refusal>;
 
 pub struct Proxy {
+    pub identity: Arc<Identity>,
     routes: ArcSwap<Routes>,
     transport: Arc<Transport>,
     peers: Peers,
@@ -52,10 +63,11 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub fn new(peers: Peers, shutdown: Shutdown) -> Self {
+    pub fn new(peers: Peers, identity: Arc<Identity>, shutdown: Shutdown) -> Self {
         Self {
             routes: ArcSwap::default(),
-            transport: Arc::new(Transport::new()),
+            transport: Arc::new(Transport::new(Dialer::Endpoints(identity.clone()))),
+            identity,
             peers,
             is_leaving: AtomicBool::new(false),
             shutdown,
@@ -78,14 +90,16 @@ impl Proxy {
         if is_head { response.map(|_| ResponseBody::default()) } else { response }
     }
 
-    async fn respond(&self, request: Request<Incoming>, origin: &Origin) -> Response<ResponseBody> {
+    async fn respond(&self, mut request: Request<Incoming>, origin: &Origin) -> Response<ResponseBody> {
         let started = Instant::now();
-        let kind = request.headers().get(CONTENT_TYPE);
-        let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        let is_grpc = is_grpc(request.headers());
         if request.method() == Method::CONNECT {
             return Refusal(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported").response(is_grpc);
         }
-        let host = host_of(&request);
+        let host = match host_of(&request).and_then(|host| normalize(request.uri_mut()).map(|()| host)) {
+            Ok(host) => host,
+            Err(refusal) => return refusal.response(is_grpc),
+        };
         let name = host_name(host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default());
         let found = self.routes.load().find(origin, &name, &request);
         let Found { rule, prefix, metrics } = match found {
@@ -125,17 +139,32 @@ impl Proxy {
         if let Some(host) = host {
             parts.headers.insert(HOST, host.clone());
         }
+        let mut cookies = HeaderMap::new();
+        if let Some(guard) = &rule.guard {
+            match Box::pin(self.guard(guard, &mut parts, &asked)).await? {
+                ControlFlow::Break(response) => return Ok(response),
+                ControlFlow::Continue(headers) => cookies = headers,
+            }
+        }
         for filters in [&rule.filters, &target.filters] {
             filters.change(&mut parts, prefix);
         }
-        let body = RequestBody::new(body);
+        // A rewrite of `/a(.*)` to `/b/$1` must not lead `/a../c` out of `/b`.
+        if rule.filters.path.is_some() && parts.uri.path().split('/').any(|segment| segment == "..") {
+            return Err(AMBIGUOUS_PATH);
+        }
+        if rule.limits.body_size.is_some_and(|limit| body.size_hint().lower() > limit) {
+            return Err(Refusal::TOO_LARGE);
+        }
+        let is_stream = matches!(backend.endpoints().protocol, Protocol::Http2 | Protocol::Http2Tls);
+        let body = RequestBody::new(body, rule.limits.body_size, (!is_stream).then_some(BODY_SILENCE_MAX));
         if let Some(protocol) = upgrade {
             parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
             parts.headers.insert(UPGRADE, protocol);
         } else {
             self.mirror(rule.filters.mirrors.iter().chain(&target.filters.mirrors), &parts, &body);
         }
-        let forwarded = self.forward(backend, parts, body, rule.attempt_limit.unwrap_or(RESPONSE_LIMIT));
+        let forwarded = self.forward(backend, parts, body, rule);
         let response = match rule.request_limit {
             None => forwarded.await?,
             Some(limit) => tokio::time::timeout(limit, forwarded).await.unwrap_or(Err(Refusal::SLOW))?,
@@ -144,11 +173,18 @@ impl Proxy {
         for filters in [&rule.filters, &target.filters] {
             filters.response_headers.apply(response.headers_mut());
         }
+        for (name, value) in &cookies {
+            response.headers_mut().append(name, value.clone());
+        }
+        if rule.limits.read.is_some() {
+            response = response.map(|body| ResponseBody::Watched(Box::new(body), Silence::new(rule.limits.read)));
+        }
         Ok(response)
     }
 
     /// Sends a request to an endpoint, and to another if the first cannot have processed it.
-    async fn forward(&self, backend: &Backend, parts: Parts, body: RequestBody, limit: Duration) -> Outcome {
+    async fn forward(&self, backend: &Backend, parts: Parts, body: RequestBody, rule: &Rule) -> Outcome {
+        let (limit, limits) = (rule.attempt_limit.unwrap_or(RESPONSE_LIMIT), rule.limits);
         let (first, may_repeat) = (backend.next(), parts.method.is_idempotent());
         let mut outcome = Refusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");
         let (mut tried, mut unreachable) = (Vec::new(), self.peers.subscribe());
@@ -157,17 +193,21 @@ impl Proxy {
             let endpoints = backend.endpoints();
             let Some(address) = endpoints.choose(first, &tried, &unreachable.borrow()) else { break };
             let request = Request::from_parts(parts.clone(), body.clone());
+            let sending =
+                CONNECT_LIMIT.scope(limits.connect, self.transport.send(address, endpoints.protocol, request, limit));
             let error = tokio::select! {
                 biased;
-                sent = self.transport.send(address, endpoints.protocol, request, limit) => match sent {
+                sent = sending => match sent {
                     Ok(response) => return Ok(response),
                     Err(error) => error,
                 },
+                () = body.until_overdue(limits.send, limits.read) => SendError::Slow,
                 // An open connection to a dead machine would stay silent for many minutes.
                 Ok(_) = unreachable.wait_for(|nodes| endpoints.is_avoided(address, nodes)) => {
                     SendError::Interrupted("its node cannot be reached".into())
                 }
             };
+            body.fault().map_or(Ok(()), Err)?;
             tried.push(address);
             if client::should_log(("endpoint", address, std::mem::discriminant(&error))) {
                 tracing::warn!(%address, node = endpoints.nodes.get(&address), %error, "an endpoint did not respond");
@@ -230,14 +270,6 @@ impl Proxy {
             shutdown.race(tokio::io::copy_bidirectional(&mut client, &mut backend)).await;
         });
         Ok(response)
-    }
-}
-
-/// The host that a client asks for: in HTTP/2 and requests to proxies it is a part of the target.
-fn host_of(request: &Request<Incoming>) -> Option<HeaderValue> {
-    match request.uri().authority() {
-        Some(authority) => HeaderValue::from_str(authority.as_str()).ok(),
-        None => request.headers().get(HOST).cloned(),
     }
 }
 

@@ -3,9 +3,6 @@
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Response, StatusCode};
-use http_body_util::Full;
-
-use crate::body::ResponseBody;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
@@ -15,27 +12,32 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 pub struct Refusal(pub StatusCode, pub &'static str);
 
 impl Refusal {
+    pub const UNAUTHORIZED: Self = Self(StatusCode::UNAUTHORIZED, "this route needs authentication");
+    pub const TOO_LARGE: Self = Self(StatusCode::PAYLOAD_TOO_LARGE, "the body is larger than this route allows");
+    pub const STALLED: Self = Self(StatusCode::REQUEST_TIMEOUT, "the body of the request did not arrive in time");
     pub const SLOW: Self = Self(StatusCode::GATEWAY_TIMEOUT, "the endpoint did not respond in time");
 
-    pub fn response(self, is_grpc: bool) -> Response<ResponseBody> {
+    pub fn response<B: From<Bytes>>(self, is_grpc: bool) -> Response<B> {
         let Self(status, text) = self;
         if is_grpc {
             return self.grpc_response();
         }
-        let mut response = Response::new(ResponseBody::Own(Full::new(Bytes::from(format!("{text}\n")))));
+        let mut response = Response::new(Bytes::from(format!("{text}\n")).into());
         *response.status_mut() = status;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         response
     }
 
     /// gRPC clients read the status from headers, and expect 200 as that of HTTP.
-    fn grpc_response(self) -> Response<ResponseBody> {
+    fn grpc_response<B: From<Bytes>>(self) -> Response<B> {
         let Self(status, text) = self;
         let code = match status {
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => "12", // UNIMPLEMENTED
+            StatusCode::UNAUTHORIZED => "16",                               // UNAUTHENTICATED
+            StatusCode::FORBIDDEN => "7",                                   // PERMISSION_DENIED
             _ => "14",                                                      // UNAVAILABLE
         };
-        let mut response = Response::new(ResponseBody::default());
+        let mut response = Response::new(Bytes::new().into());
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(GRPC_STATUS, HeaderValue::from_static(code));

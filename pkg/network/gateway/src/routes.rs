@@ -12,6 +12,7 @@ use crate::refusal::Refusal;
 use crate::rule::{Route, Rule};
 use crate::site::Site;
 use crate::table::RoutingTable;
+use crate::target::{AMBIGUOUS_PATH, lenient_reading};
 
 /// A path of an Ingress.
 #[derive(Clone, Debug)]
@@ -57,8 +58,7 @@ impl PortRoutes {
 
     /// Returns the route with the more precise host if both an Ingress and a route of a Gateway match. With equal hosts,
     /// the Gateway counts, so that users can move from one to the other path by path.
-    fn find<B>(&self, host: &str, request: &Request<B>) -> Option<Found> {
-        let path = request.uri().path();
+    fn find<B>(&self, host: &str, path: &str, request: &Request<B>) -> Option<Found> {
         let first = |routes: &Vec<Route>| {
             let route = routes.iter().find(|route| route.conditions.are_met_by(request))?;
             Some(Found { rule: route.rule.clone(), prefix: route.prefix, metrics: route.metrics.clone() })
@@ -91,7 +91,14 @@ impl Routes {
         {
             return Err(Refusal(StatusCode::MISDIRECTED_REQUEST, "this connection is for other hosts"));
         }
-        let found = port.and_then(|port| port.find(host, request));
-        found.ok_or(Refusal(StatusCode::NOT_FOUND, "no route matches this host and path"))
+        let (find, path) = (|path: &str| port?.find(host, path, request), request.uri().path());
+        let found = find(path).ok_or(Refusal(StatusCode::NOT_FOUND, "no route matches this host and path"))?;
+        // Otherwise `/public/..%2Fadmin` would pass the guard of `/admin`.
+        match lenient_reading(path).map(|lenient| find(&lenient)) {
+            Some(other) if !other.as_ref().is_some_and(|other| Arc::ptr_eq(&other.rule, &found.rule)) => {
+                Err(AMBIGUOUS_PATH)
+            }
+            _ => Ok(found),
+        }
     }
 }

@@ -9,6 +9,7 @@ use http::{Method, Request};
 
 use crate::backend::Backend;
 use crate::filters::Filters;
+use crate::guard::Guard;
 use crate::metrics::RouteMetrics;
 
 /// Conditions besides host and path.
@@ -63,8 +64,21 @@ pub struct Target {
     pub filters: Filters,
 }
 
+/// The limits that an Ingress sets. The times mean the same as in nginx.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Limits {
+    pub body_size: Option<u64>,
+    pub connect: Option<Duration>,
+    /// How long an endpoint may stop reading the request.
+    pub send: Option<Duration>,
+    /// How long it may be silent afterwards.
+    pub read: Option<Duration>,
+}
+
 #[derive(Debug, Default)]
 pub struct Rule {
+    pub guard: Option<Guard>,
+    pub limits: Limits,
     pub filters: Filters,
     pub targets: Vec<Target>,
     /// The time for the whole request, up to the head of the response.

@@ -10,19 +10,23 @@ use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
 use crate::Config;
+use crate::annotations::Notice;
 use crate::backend::{Backend, BackendPort, Endpoints, find_endpoints};
 use crate::backends::Backends;
 use crate::certificates::{SecretCache, ServerNames, self_signed};
 use crate::changes::{Pending, on_change};
-use crate::class::OwnClasses;
+use crate::class::{OwnClasses, find_missing_class};
 use crate::compile::{compile_routes, find_tls_hosts, sort_by_age};
 use crate::gateway_api::{self, GatewayApi, Patches, Plan, PortUse, Snapshot, Surroundings, UsedPorts};
+use crate::ingress_rules::{IngressRules, Prepared};
 use crate::metrics::RouteMetrics;
+use crate::notices::Notices;
 use crate::ports::Ports;
 use crate::proxy::Proxy;
 use crate::routes::{IngressRoute, PortRoutes, Routes};
 use crate::site::Site;
-use crate::types::{Ingress, IngressClass, Metadata, Secret};
+use crate::status::CONTROL_PLANE;
+use crate::types::{Ingress, IngressClass, Metadata, Node, Secret};
 
 /// The shortest and the longest interval between two updates.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
@@ -60,7 +64,7 @@ impl Sources {
             }),
             on_change(&secrets, pending, |changes, change| {
                 let mut secrets = change.old.iter().chain(&change.new);
-                changes.routes |= secrets.any(|secret| !secret.data.certificate.0.is_empty());
+                changes.routes |= secrets.any(|secret| !secret.data.is_empty());
             }),
         );
         Self { services: services.store(), slices: by_service, secrets: secrets.store(), _handlers: handlers }
@@ -106,6 +110,8 @@ pub struct Sync {
     sources: Option<Sources>,
     backends: Backends,
     certificates: SecretCache,
+    prepared: Prepared,
+    notices: Notices,
     self_signed: Arc<CertifiedKey>,
     gateway_api: GatewayApi,
     has_gateways: bool,
@@ -120,6 +126,7 @@ impl Sync {
         proxy: Arc<Proxy>,
         ports: Ports,
         patches: watch::Sender<Patches>,
+        recorder: client::Recorder,
     ) -> Result<Self, pki::Error> {
         let informers = config.informers.clone();
         let (ingresses, classes) = (informers.get::<Ingress>(Scope::all()), informers.get(Scope::all()));
@@ -142,6 +149,8 @@ impl Sync {
             sources: None,
             backends: Backends::default(),
             certificates: SecretCache::default(),
+            prepared: Prepared::default(),
+            notices: Notices::new(recorder),
             self_signed: self_signed()?,
             proxy,
             ports,
@@ -165,6 +174,7 @@ impl Sync {
             tokio::select! {
                 () = self.pending.changed() => {}
                 () = self.gateway_api.grown() => self.pending.add(|changes| changes.routes = true),
+                () = self.notices.repeat() => {}
                 () = self.ports.retry() => self.pending.add(|changes| changes.routes = true),
             }
             let started = Instant::now();
@@ -190,23 +200,34 @@ impl Sync {
     }
 
     async fn replace_routes(&mut self) -> Result<(), pki::Error> {
-        let classes = OwnClasses::find(&self.classes.store().list());
-        let mut ingresses = self.ingresses.store().list();
-        ingresses.retain(|ingress| classes.include(ingress));
+        let classes = self.classes.store().list();
+        let own = OwnClasses::find(&classes);
+        let (mut ingresses, others): (Vec<_>, Vec<_>) =
+            self.ingresses.store().list().into_iter().partition(|ingress| own.include(ingress));
         sort_by_age(&mut ingresses);
         let snapshot = self.gateway_api.refresh().await;
         self.has_gateways = snapshot.as_ref().is_some_and(Snapshot::has_own_gateways);
         if ingresses.is_empty() && !self.has_gateways {
             self.sources = None;
         } else if self.sources.is_none() {
-            self.sources = Some(Sources::new(&self.informers, &self.pending).await);
+            let servers = self.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE));
+            self.sources = Some(tokio::join!(Sources::new(&self.informers, &self.pending), servers.synced()).0);
+            self.proxy.identity.servers.get_or_init(|| servers.store());
         }
         let (mut routes, mut sites) = (HashMap::new(), BTreeMap::new());
         self.backends.begin();
         self.certificates.begin();
-        if !ingresses.is_empty() {
-            self.add_ingresses(&ingresses, &mut routes, &mut sites);
-        }
+        self.prepared.begin();
+        let notices = self.add_ingresses(&ingresses, &mut routes, &mut sites);
+        let unserved =
+            others.iter().map(|ingress| Vec::from_iter(find_missing_class(ingress, &classes).map(Notice::NotServed)));
+        self.notices.set(
+            ingresses
+                .iter()
+                .zip(notices)
+                .chain(others.iter().zip(unserved))
+                .map(|(ingress, notices)| (&**ingress, notices)),
+        );
         let plan = snapshot.as_ref().map(|snapshot| self.plan(snapshot, &sites));
         if let Some(plan) = &plan {
             plan.add_routes(&mut routes);
@@ -222,21 +243,35 @@ impl Sync {
         Ok(())
     }
 
+    /// Returns the notices for each Ingress.
     fn add_ingresses(
         &mut self,
         ingresses: &[Arc<Ingress>],
         routes: &mut HashMap<Site, PortRoutes>,
         sites: &mut BTreeMap<Site, Option<ServerNames>>,
-    ) {
-        let Some(sources) = &self.sources else { return };
+    ) -> Vec<Vec<Notice>> {
+        let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else { return Vec::new() };
         let IngressPorts { http, https } = self.ingress_ports;
         let [http, https] = [http, https].map(Site::shared);
-        let table = Arc::new(compile_routes(ingresses, |ingress, wanted| {
-            let Metadata { namespace, name, .. } = &ingress.metadata;
-            let service = ObjectKey::new(namespace, &wanted.name);
-            let port = BackendPort { port: wanted.port.clone(), is_grpc: false };
-            let rule = self.backends.rule(&service, port.clone(), || sources.endpoints(&service, &port));
-            IngressRoute { rule, metrics: RouteMetrics::of("Ingress", namespace, name) }
+        let key_of = |ingress: &Ingress| ObjectKey::new(&ingress.metadata.namespace, &ingress.metadata.name);
+        let mut all = HashMap::new();
+        let table = Arc::new(compile_routes(ingresses, |claim| {
+            let mut backend = |service: &ObjectKey, port: BackendPort| {
+                self.backends.get(service, port.clone(), || sources.endpoints(service, &port))
+            };
+            let rules = all.entry(key_of(claim.ingress)).or_insert_with(|| {
+                IngressRules::new(claim.ingress, &mut self.prepared, |key| sources.secrets.get_key(key), &mut backend)
+            });
+            let Metadata { namespace, name, .. } = &claim.ingress.metadata;
+            let service = ObjectKey::new(namespace, &claim.service.name);
+            let port = BackendPort { port: claim.service.port.clone(), protocol: rules.settings.protocol };
+            let (rule, pattern) = if rules.settings.is_annotated {
+                let (rule, pattern) = rules.rule(claim, backend(&service, port), &mut self.prepared);
+                (Arc::new(rule), pattern)
+            } else {
+                (self.backends.rule(&service, port.clone(), || sources.endpoints(&service, &port)), None)
+            };
+            (IngressRoute { rule, metrics: RouteMetrics::of("Ingress", namespace, name) }, pattern)
         }));
         for site in [http, https] {
             routes.entry(site).or_default().ingresses = Some(table.clone());
@@ -245,6 +280,10 @@ impl Sync {
         let find = |secret: &ObjectKey| sources.secrets.get_key(secret);
         let names = ServerNames::of_ingresses(&hosts, fallback, &mut self.certificates, find);
         sites.extend([(http, None), (https, Some(names))]);
+        let notices = |ingress: &Arc<Ingress>| {
+            all.remove(&key_of(ingress)).map(|rules| rules.settings.notices).unwrap_or_default()
+        };
+        ingresses.iter().map(notices).collect()
     }
 
     /// Plans the Gateways beside the Ingresses, which have `sites`.

@@ -4,21 +4,20 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use http::header::HOST;
+use http::header::{HOST, TRANSFER_ENCODING};
 use http::uri::{PathAndQuery, Scheme, Uri};
 use http::{Request, Response, Version};
+use http_body::Body as _;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{Connect, HttpConnector};
+use hyper_util::client::legacy::connect::Connect;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::backend::Protocol;
 use crate::body::{BoxError, RequestBody, ResponseBody};
-use crate::connection::PROBE_EVERY;
+use crate::dialer::{Dialer, connect_limit};
 use crate::http2_pool::Http2Pool;
 
-/// The kernel would repeat its first packet after this time. An attempt at another endpoint has better chances.
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 /// Time from the start of a request to the head of its response. Large uploads and long polls fit.
 pub const RESPONSE_LIMIT: Duration = Duration::from_secs(24 * 3600);
 /// How long an unused HTTP/1 connection is kept. Few servers close them earlier.
@@ -42,19 +41,15 @@ fn root_cause(error: &BoxError) -> String {
     std::iter::successors(Some(outer), |error| error.source()).last().unwrap_or(outer).to_string()
 }
 
-pub struct Transport {
-    http1: Client<HttpConnector, RequestBody>,
-    /// Created for the first request with TLS.
-    https: OnceLock<Client<HttpsConnector<HttpConnector>, RequestBody>>,
-    http2: Http2Pool,
-}
+type HttpsClient = Client<HttpsConnector<Dialer>, RequestBody>;
 
-fn connector() -> HttpConnector {
-    let mut connector = HttpConnector::new();
-    connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(CONNECT_LIMIT));
-    connector.set_keepalive(Some(PROBE_EVERY));
-    connector
+pub struct Transport {
+    dialer: Dialer,
+    http1: Client<Dialer, RequestBody>,
+    /// Created for the first request with TLS.
+    https: OnceLock<HttpsClient>,
+    outside: OnceLock<HttpsClient>,
+    http2: Http2Pool,
 }
 
 fn http1_client<C: Connect + Clone>(connector: C) -> Client<C, RequestBody> {
@@ -66,21 +61,36 @@ fn http1_client<C: Connect + Clone>(connector: C) -> Client<C, RequestBody> {
 }
 
 impl Transport {
-    pub fn new() -> Self {
-        Self { http1: http1_client(connector()), https: OnceLock::new(), http2: Http2Pool::default() }
+    pub fn new(dialer: Dialer) -> Self {
+        let (http1, http2) = (http1_client(dialer.clone()), Http2Pool::new(dialer.clone()));
+        Self { dialer, http1, https: OnceLock::new(), outside: OnceLock::new(), http2 }
     }
 
     /// The client for endpoints with TLS. Their certificates are not verified: pods have no names of their own.
-    fn https(&self) -> Result<&Client<HttpsConnector<HttpConnector>, RequestBody>, SendError> {
+    fn https(&self) -> Result<&HttpsClient, SendError> {
         if let Some(client) = self.https.get() {
             return Ok(client);
         }
         let tls = pki::tls::unverified_client().map_err(|error| SendError::Unreachable(error.into()))?;
-        let mut connector = connector();
-        connector.enforce_http(false);
         let builder = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
-        let connector = builder.https_only().enable_http1().wrap_connector(connector);
+        let connector = builder.https_only().enable_http1().wrap_connector(self.dialer.clone());
         Ok(self.https.get_or_init(|| http1_client(connector)))
+    }
+
+    /// Sends a request to its URL. The machine's authorities must know the server's certificate.
+    pub async fn send_outside(&self, request: Request<RequestBody>) -> Result<Response<ResponseBody>, SendError> {
+        let versions =
+            rustls::ClientConfig::builder_with_provider(pki::tls::provider()).with_safe_default_protocol_versions();
+        let versions = versions.map_err(|error| SendError::Unreachable(error.into()))?;
+        let client = self.outside.get_or_init(|| {
+            let mut roots = rustls::RootCertStore::empty();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            let builder = HttpsConnectorBuilder::new()
+                .with_tls_config(versions.with_root_certificates(roots).with_no_client_auth());
+            http1_client(builder.https_or_http().enable_http1().wrap_connector(Dialer::Outside))
+        });
+        let response = client.request(request).await.map_err(|error| SendError::Interrupted(error.into()))?;
+        Ok(response.map(|body| ResponseBody::Backend { body, _stream: None }))
     }
 
     /// Sends a request and waits for the head of its response, at most for `limit`.
@@ -95,7 +105,8 @@ impl Transport {
             match protocol {
                 Protocol::Http1 => send_http1(&self.http1, Scheme::HTTP, address, request).await,
                 Protocol::Https => send_http1(self.https()?, Scheme::HTTPS, address, request).await,
-                Protocol::Http2 => self.send_http2(address, request).await,
+                Protocol::Http2 => self.send_http2(Scheme::HTTP, address, request).await,
+                Protocol::Http2Tls => self.send_http2(Scheme::HTTPS, address, request).await,
             }
         };
         tokio::time::timeout(limit, sending).await.unwrap_or(Err(SendError::Slow))
@@ -103,16 +114,18 @@ impl Transport {
 
     async fn send_http2(
         &self,
+        scheme: Scheme,
         address: SocketAddr,
         mut request: Request<RequestBody>,
     ) -> Result<Response<ResponseBody>, SendError> {
+        let is_tls = scheme == Scheme::HTTPS;
         // In HTTP/2, the host is a part of the target.
         let host = request.headers_mut().remove(HOST);
         let host = host.and_then(|host| host.to_str().map(str::to_owned).ok());
-        *request.uri_mut() = target(request.uri(), Scheme::HTTP, &host.unwrap_or_else(|| address.to_string()))?;
+        *request.uri_mut() = target(request.uri(), scheme, &host.unwrap_or_else(|| address.to_string()))?;
         *request.version_mut() = Version::HTTP_2;
         // The limit includes the wait for others that connect to the same endpoint.
-        let opened = tokio::time::timeout(CONNECT_LIMIT, self.http2.open(address)).await;
+        let opened = tokio::time::timeout(connect_limit(), self.http2.open(address, is_tls)).await;
         let opened = opened.map_err(|error| SendError::Unreachable(error.into()))?;
         let (mut sender, stream) = opened.map_err(|error| SendError::Unreachable(error.into()))?;
         sender.ready().await.map_err(|error| SendError::Unreachable(error.into()))?;
@@ -132,6 +145,10 @@ async fn send_http1<C: Connect + Clone + Send + Sync + 'static>(
 ) -> Result<Response<ResponseBody>, SendError> {
     *request.uri_mut() = target(request.uri(), scheme, &address.to_string())?;
     *request.version_mut() = Version::HTTP_11;
+    // Without the header, hyper leaves out such a body of a GET request.
+    if !request.body().is_end_stream() && request.body().size_hint().exact().is_none() {
+        request.headers_mut().insert(TRANSFER_ENCODING, http::HeaderValue::from_static("chunked"));
+    }
     let response = client.request(request).await.map_err(|error| match error.is_connect() {
         true => SendError::Unreachable(error.into()),
         false => SendError::Interrupted(error.into()),

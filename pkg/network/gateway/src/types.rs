@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use component_helpers::services::{Service, ServicePort};
 use k8s_openapi::ByteString;
 use serde::Deserialize;
@@ -9,6 +11,7 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Metadata {
+    pub uid: String,
     pub name: String,
     pub namespace: String,
     pub resource_version: String,
@@ -153,19 +156,50 @@ pub struct Secret {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(from = "BTreeMap<String, String>")]
 pub struct SecretData {
-    #[serde(rename = "tls.crt")]
     pub certificate: ByteString,
-    #[serde(rename = "tls.key")]
     pub key: ByteString,
+    /// An `htpasswd` file.
+    pub auth: String,
+    /// The values that look like hashes of passwords, by user.
+    pub hashes: BTreeMap<String, String>,
+}
+
+impl SecretData {
+    pub fn is_empty(&self) -> bool {
+        self.certificate.0.is_empty() && self.auth.is_empty() && self.hashes.is_empty()
+    }
+}
+
+/// The gateway sees all Secrets, and keeps only the values that it can use.
+impl From<BTreeMap<String, String>> for SecretData {
+    fn from(mut encoded: BTreeMap<String, String>) -> Self {
+        const HASH_MAX: usize = 256;
+        let decode = |text: &String| STANDARD.decode(text).unwrap_or_default();
+        let text = |bytes| String::from_utf8(bytes).unwrap_or_default();
+        let mut take = |key: &str| encoded.remove(key).as_ref().map(decode).unwrap_or_default();
+        let (certificate, key, auth) = (ByteString(take("tls.crt")), ByteString(take("tls.key")), text(take("auth")));
+        let short = encoded.into_iter().filter(|(_, value)| value.len() <= HASH_MAX);
+        let hashes = short.map(|(user, value)| (user, text(decode(&value)).trim().to_owned()));
+        let hashes = hashes.filter(|(_, hash)| hash.starts_with('$') || hash.starts_with("{SHA}")).collect();
+        Self { certificate, key, auth, hashes }
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Node {
     pub metadata: Metadata,
+    pub spec: NodeSpec,
     pub status: NodeStatus,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct NodeSpec {
+    #[serde(rename = "podCIDRs")]
+    pub pod_cidrs: Vec<ipnet::IpNet>,
 }
 
 impl Node {

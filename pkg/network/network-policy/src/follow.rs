@@ -1,10 +1,12 @@
 //! The objects that the loop follows: NetworkPolicies always, the others only while they matter.
 
+use std::sync::Arc;
+
 use client::{Cached, Change, Informer, Informers, Scope, Source, Subscription};
 use serde::Deserialize;
 
 use crate::cluster_policy::ClusterNetworkPolicy;
-use crate::types::{Metadata, Namespace, Pod};
+use crate::types::{Metadata, Namespace, Node, Pod};
 
 /// All objects of a kind, with their changes.
 pub struct Followed<T: Cached> {
@@ -27,6 +29,7 @@ impl<T: Cached> Followed<T> {
 pub struct Peers {
     pub pods: Followed<Pod>,
     pub namespaces: Followed<Namespace>,
+    pub servers: Followed<Node>,
     /// Whether the state has the complete lists.
     pub is_known: bool,
 }
@@ -36,18 +39,31 @@ pub enum Event {
     Peers,
     Pod(Change<Pod>),
     Namespace(Change<Namespace>),
+    Server(Change<Node>),
 }
 
 impl Peers {
     pub fn new(informers: &Informers) -> Self {
-        Self { pods: Followed::new(informers), namespaces: Followed::new(informers), is_known: false }
+        let servers = Source::of::<Node>(&Scope::all().labels("node-role.kubernetes.io/control-plane"));
+        let servers = Followed::at(informers, servers);
+        Self { pods: Followed::new(informers), namespaces: Followed::new(informers), servers, is_known: false }
+    }
+
+    /// All pods, with those that represent the gateways.
+    pub fn all_pods(&self) -> impl Iterator<Item = Arc<Pod>> {
+        let gateways = self.servers.informer.store().list().into_iter().map(|node| Arc::new(node.gateway_pod()));
+        self.pods.informer.store().list().into_iter().chain(gateways)
     }
 
     pub async fn next(peers: &mut Option<Self>) -> Event {
         let Some(peers) = peers else { return std::future::pending().await };
         let is_known = peers.is_known;
         let synced = async {
-            tokio::join!(peers.pods.informer.synced(), peers.namespaces.informer.synced());
+            tokio::join!(
+                peers.pods.informer.synced(),
+                peers.namespaces.informer.synced(),
+                peers.servers.informer.synced()
+            );
         };
         tokio::select! {
             () = synced, if !is_known => {
@@ -56,6 +72,7 @@ impl Peers {
             }
             Some(change) = peers.pods.changes.next() => Event::Pod(change),
             Some(change) = peers.namespaces.changes.next() => Event::Namespace(change),
+            Some(change) = peers.servers.changes.next() => Event::Server(change),
             // The informers have stopped.
             else => std::future::pending().await,
         }

@@ -164,7 +164,7 @@ impl Enforcer {
                     self.state.set_namespace(&namespace.metadata.name, Some(namespace.metadata.labels.clone()));
                 }
                 let mut gone = std::mem::take(&mut self.restored);
-                for pod in pods.list() {
+                for pod in peers.all_pods() {
                     gone.remove(&pod.metadata.uid);
                     self.state.set_listed(&pod.metadata.uid.clone(), Some(pod));
                 }
@@ -178,6 +178,14 @@ impl Enforcer {
                 }
                 if let Some(pod) = current {
                     self.state.set_listed(&pod.metadata.uid.clone(), Some(pod));
+                }
+            }
+            Event::Server(change) => {
+                if let Some(old) = &change.old {
+                    self.state.set_listed(&old.gateway_pod().metadata.uid, None);
+                }
+                if let Some(pod) = peers.servers.informer.store().get_key(&change.key).map(|node| node.gateway_pod()) {
+                    self.state.set_listed(&pod.metadata.uid.clone(), Some(Arc::new(pod)));
                 }
             }
             Event::Namespace(change) => {
@@ -233,9 +241,7 @@ impl Enforcer {
             policies: saved::copies(&policies.informer.store().list()),
             cluster_policies: self.cluster_policies.clone(),
             namespaces: peers.map(|p| saved::copies(&p.namespaces.informer.store().list())).unwrap_or_default(),
-            pods: peers
-                .map(|p| p.pods.informer.store().list().iter().filter(|p| is_peer(p)).map(|p| Pod::clone(p)).collect())
-                .unwrap_or_default(),
+            pods: peers.map(|p| p.all_pods().filter(is_peer).map(|p| Pod::clone(&p)).collect()).unwrap_or_default(),
         };
         match saved::write(&self.file, &saved).await {
             Ok(()) => self.must_save = false,

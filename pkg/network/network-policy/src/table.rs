@@ -91,11 +91,12 @@ pub fn name(family: Family) -> String {
 }
 
 /// The fixed part of a table. A pod can always reach itself, and every connection between a pod and its own node is allowed,
-/// except to `dns`: that server stands for a pod, although each node runs it.
+/// except to `dns` and from the gateway: they stand for pods, although they run on the node.
 fn base(family: Family, dns: Option<SocketAddr>) -> String {
     let (table, ip, address) = (name(family), nft::prefix(family), nft::address_type(family));
     let judged = dns.map(|dns| format!("\n        ct original {ip} daddr {} accept", dns.ip())).unwrap_or_default();
     let dns = dns.map(|dns| dns_chains(ip, dns)).unwrap_or_default();
+    let mark = nft::GATEWAY_MARK;
     let link = match family {
         Family::V4 => "",
         Family::V6 => LINK_MESSAGES,
@@ -116,6 +117,10 @@ fn base(family: Family, dns: Option<SocketAddr>) -> String {
         ct state established,related accept{link}
         {ip} saddr . {ip} daddr @itself accept
         {ip} daddr vmap @to-pods
+    }}
+    chain ingress-from-gateway {{
+        type filter hook output priority -99; policy accept;
+        meta mark & {mark:#x} != 0 ct state new {ip} daddr vmap @to-pods
     }}
 {dns}}}
 "

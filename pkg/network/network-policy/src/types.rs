@@ -168,6 +168,35 @@ impl Protocol {
     }
 }
 
+/// The node of a server, which runs a gateway.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    metadata: Metadata,
+    spec: NodeSpec,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct NodeSpec {
+    #[serde(rename = "podCIDRs")]
+    pod_cidrs: Vec<ipnet::IpNet>,
+}
+
+impl Node {
+    /// Policies that allow an ingress controller name its pods, so a made-up pod represents the gateway. Its requests come
+    /// from the address of the node's bridge.
+    pub fn gateway_pod(&self) -> Pod {
+        let mut pod = Pod::default();
+        pod.metadata.uid = format!("coracle-gateway-{}", self.metadata.name);
+        "kube-system".clone_into(&mut pod.metadata.namespace);
+        pod.metadata.labels.insert("app.kubernetes.io/name".to_owned(), "coracle-gateway".to_owned());
+        pod.status.pod_ips.extend(self.spec.pod_cidrs.iter().map(|range| PodIp { ip: families::address_at(range, 1) }));
+        pod
+    }
+}
+
+client::cached!(Node, "", "v1", "nodes", at metadata);
 client::cached!(Pod, "", "v1", "pods", at metadata);
 client::cached!(Namespace, "", "v1", "namespaces", at metadata);
 client::cached!(NetworkPolicy, "networking.k8s.io", "v1", "networkpolicies", at metadata);

@@ -11,3 +11,6 @@ pub use apply::{Error, apply, remove};
 pub use contents::Contents;
 pub use family::{address_type, prefix};
 pub use watch::Watch;
+
+/// The bit in the mark of packets that the gateway sends to pods. Network policies judge them, unlike others of the node.
+pub const GATEWAY_MARK: u32 = 0x1000;

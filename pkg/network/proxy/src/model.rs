@@ -80,7 +80,7 @@ pub fn compute_ports(
             cluster_ips: cluster_ips.clone(),
             external_ips: addresses(family, &spec.external_ips),
             load_balancer_ips: load_balancer_ips.clone(),
-            source_ranges: source_ranges(family, &spec.load_balancer_source_ranges),
+            source_ranges: source_ranges(family, &service.source_ranges()),
             affinity,
             internal_local: spec.internal_traffic_policy == "Local",
             external_local: spec.external_traffic_policy == "Local",

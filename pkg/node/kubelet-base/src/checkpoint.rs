@@ -25,12 +25,26 @@ pub const PATIENCE_WITH_KEPT: Duration = Duration::from_secs(3);
 /// The folder of all pods.
 pub struct Checkpoint {
     folder: PathBuf,
+    keeps_secrets: bool,
 }
 
 impl Checkpoint {
     pub fn open(folder: PathBuf) -> std::io::Result<Self> {
         make_private(&folder)?;
-        Ok(Self { folder })
+        Ok(Self { folder, keeps_secrets: true })
+    }
+
+    /// Stores no Secrets and tokens, and removes those of earlier runs.
+    pub fn without_secrets(self) -> std::io::Result<Self> {
+        for pod in fs::read_dir(&self.folder)? {
+            for file in fs::read_dir(pod?.path()).into_iter().flatten() {
+                let file = file?;
+                if is_secret(&file.file_name().to_string_lossy()) {
+                    fs::remove_file(file.path())?;
+                }
+            }
+        }
+        Ok(Self { keeps_secrets: false, ..self })
     }
 
     fn path(&self, uid: &str) -> PathBuf {
@@ -86,7 +100,7 @@ impl Checkpoint {
 
     /// The stored objects of the pod with this uid.
     pub fn of(&self, uid: &str) -> Option<Given> {
-        is_safe_name(uid).then(|| Given { folder: self.folder.join(uid) })
+        is_safe_name(uid).then(|| Given { folder: self.folder.join(uid), keeps_secrets: self.keeps_secrets })
     }
 }
 
@@ -94,12 +108,13 @@ impl Checkpoint {
 #[derive(Clone, Debug)]
 pub struct Given {
     folder: PathBuf,
+    keeps_secrets: bool,
 }
 
 impl Given {
     /// Stores `value` under a name that is unique for the pod. Unchanged values are not written again.
     pub fn keep<T: Serialize>(&self, name: &str, value: &T) {
-        if !is_safe_name(name) {
+        if !is_safe_name(name) || (!self.keeps_secrets && is_secret(name)) {
             return;
         }
         let kept = make_private(&self.folder).and_then(|()| write_changed(&self.path(name), value));
@@ -115,6 +130,10 @@ impl Given {
     fn path(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.json"))
     }
+}
+
+fn is_secret(name: &str) -> bool {
+    name.starts_with("secret-") || name.starts_with("token-")
 }
 
 fn make_private(folder: &Path) -> std::io::Result<()> {
@@ -212,5 +231,21 @@ mod tests {
         checkpoint.remove("u");
         assert_eq!(given.recall::<String>("secret-s"), None);
         assert!(checkpoint.of("..").is_none());
+    }
+
+    #[test]
+    fn secrets_can_stay_off_the_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || Checkpoint::open(folder.path().into()).unwrap();
+        let names = ["secret-a", "token-1", "configmap-a"];
+        let kept = |given: &Given| names.map(|name| given.recall::<String>(name).is_some());
+        let before = open().of("pod").unwrap();
+        names.iter().for_each(|name| before.keep(name, &"text"));
+        assert_eq!(kept(&before), [true; 3]);
+
+        let after = open().without_secrets().unwrap().of("pod").unwrap();
+        assert_eq!(kept(&after), [false, false, true]);
+        names.iter().for_each(|name| after.keep(name, &"text"));
+        assert_eq!(kept(&after), [false, false, true]);
     }
 }

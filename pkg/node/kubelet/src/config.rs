@@ -14,6 +14,15 @@ use crate::resolv_conf::ResolvConf;
 use crate::shutdown;
 pub use crate::thresholds::{ThresholdError, Thresholds};
 
+/// Where the node has the Secrets and tokens of its pods.
+#[derive(Clone, Copy, Debug)]
+pub struct Secrets {
+    /// Their volumes are tmpfs mounts, which needs root.
+    pub are_in_memory: bool,
+    /// Copies on disk let pods start after a reboot without a server.
+    pub are_kept: bool,
+}
+
 /// The container runtime to use.
 #[derive(Clone, Debug)]
 pub enum Runtime {
@@ -48,6 +57,7 @@ pub struct Config {
     /// The taints set at registration; later changes are up to the cluster.
     pub node_taints: Vec<Taint>,
     pub max_pods: u32,
+    pub secrets: Secrets,
     /// The number of processes per pod; `None` for the node's limit.
     pub pod_pids_max: Option<i64>,
     pub server: Option<Server>,
@@ -70,6 +80,7 @@ pub struct Server {
     pub port: u16,
     /// Requests, but does not require, client certificates of the cluster's client CA.
     pub tls: Arc<rustls::ServerConfig>,
+    pub clients: pki::ClientVerifier,
 }
 
 /// Intervals; the defaults are upstream's.
@@ -136,6 +147,7 @@ impl Config {
             node_labels: BTreeMap::new(),
             node_taints: Vec::new(),
             max_pods: 110,
+            secrets: Secrets { are_in_memory: false, are_kept: true },
             pod_pids_max: None,
             server: None,
             timings: Timings::default(),

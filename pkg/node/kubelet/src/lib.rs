@@ -140,6 +140,7 @@ fn build(
     let events = events::Events::new(recorder, &config.node_name);
     let machine = kubelet_base::machine::Machine::read(&config.root_dir);
     let checkpoint = checkpoint::Checkpoint::open(config.root_dir.join("checkpoints"))
+        .and_then(|all| if config.secrets.are_kept { Ok(all) } else { all.without_secrets() })
         .map_err(io("creating the checkpoint folder"))?;
     let node_ip = config.node_ips.first().map_or_else(|| "127.0.0.1".to_owned(), ToString::to_string);
     let node_scope = client::Scope::object("", &config.node_name);
@@ -153,7 +154,9 @@ fn build(
         informers: informers.clone(),
         drivers: Arc::default(),
     };
-    let volumes = volumes::Plugins::new(folders.clone()).with(volumes::Csi::new(&csi, folders.clone()));
+    let volumes = volumes::Plugins::new(folders.clone())
+        .with_secrets_in_memory(config.secrets.are_in_memory)
+        .with(volumes::Csi::new(&csi, folders.clone()));
     let kubelet = Arc::new(kubelet::Kubelet {
         images: images::Images::new(images, &config.root_dir),
         services: informers.as_ref().map(|i| i.get(client::Scope::all())),

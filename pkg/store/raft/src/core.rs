@@ -72,7 +72,12 @@ pub(crate) struct Core {
     pub(crate) version: String,
     /// Why this member's server does not serve clients.
     pub(crate) unready: Mutex<Option<String>>,
+    /// Answers messages for the program around the store.
+    pub(crate) answerer: Mutex<Option<Answerer>>,
 }
+
+/// Answers the messages of [`Node::ask`](crate::Node::ask).
+pub type Answerer = Arc<dyn Fn(bytes::Bytes) -> BoxFuture<'static, bytes::Bytes> + Send + Sync>;
 
 /// The member to send a request to.
 pub(crate) enum Leader {
@@ -118,6 +123,7 @@ impl Core {
             elections: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
             version: config.version.clone(),
+            answerer: Mutex::default(),
             unready: Mutex::new(Some("is starting".to_owned())),
         })
     }

@@ -153,10 +153,20 @@ impl Machine {
 
     /// Writes the changes since the last checkpoint. Blocks on the disk. Returns false if there were none.
     pub(crate) fn write_checkpoint(&self) -> Result<bool, CheckpointError> {
+        self.write_checkpoint_as(false)
+    }
+
+    /// Writes the whole state to a new file. Returns the index that it has reached.
+    pub(crate) fn rewrite_checkpoint(&self) -> Result<u64, CheckpointError> {
+        self.write_checkpoint_as(true)?;
+        Ok(self.shared.state.lock().durable.last_log_id.map_or(0, |log_id| log_id.index()))
+    }
+
+    fn write_checkpoint_as(&self, whole: bool) -> Result<bool, CheckpointError> {
         let _writing = self.shared.writing.lock();
         let (meta, changes, bytes, snapshot) = {
             let mut state = self.shared.state.lock();
-            if state.applied == state.durable.last_log_id {
+            if !whole && state.applied == state.durable.last_log_id {
                 return Ok(false);
             }
             let meta = Meta {
@@ -169,6 +179,7 @@ impl Machine {
         };
         let checkpoint = &self.shared.checkpoint;
         let result = match is_sparse(checkpoint.size(), snapshot.bytes()) {
+            _ if whole => checkpoint.replace(&meta, &snapshot).map(drop),
             // A new file needs space, which may be missing; the free pages of the old one will do instead.
             true => checkpoint.replace(&meta, &snapshot).map(drop).or_else(|error| {
                 tracing::warn!(%error, "cannot rewrite the checkpoint, keeping its file");

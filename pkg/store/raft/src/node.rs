@@ -33,7 +33,7 @@ use crate::watchman::{Integrity, StateReport};
 
 /// A running member. Dropping it does not stop it; [`shutdown`](Self::shutdown) does.
 pub struct Node {
-    core: Arc<Core>,
+    pub(crate) core: Arc<Core>,
     server: Option<Server>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     directory: Mutex<Option<DataDirectory>>,
@@ -268,6 +268,16 @@ impl Node {
         *self.core.unready.lock() = reason.map(str::to_owned);
     }
 
+    /// Sets the function that answers [`Self::ask`] on this member, until it stops.
+    pub fn answer_with(&self, answerer: crate::core::Answerer) {
+        *self.core.answerer.lock() = Some(answerer);
+    }
+
+    /// Sends a message to the program around a member, which may be this one, and returns its answer.
+    pub async fn ask(&self, member: u64, message: bytes::Bytes) -> Result<bytes::Bytes, crate::messages::AskError> {
+        self.core.ask(member, message).await
+    }
+
     /// Counters and sizes.
     pub fn statistics(&self) -> Statistics {
         let core = &self.core;
@@ -320,6 +330,8 @@ impl Node {
     }
 
     async fn stop(&self) {
+        // It may hold this member.
+        self.core.answerer.lock().take();
         if let Some(server) = &self.server {
             server.close().await;
         }

@@ -61,6 +61,21 @@ impl Storage {
         self.node().set_unready(reason);
     }
 
+    /// Sets the function that answers [`Self::ask`] on this server.
+    pub fn answer_with(&self, answerer: raft::Answerer) {
+        self.node().answer_with(answerer);
+    }
+
+    /// Sends a message to a server, which may be this one, and returns its answer. The message is not stored.
+    pub async fn ask(&self, member: u64, message: bytes::Bytes) -> Result<bytes::Bytes, raft::AskError> {
+        self.node().ask(member, message).await
+    }
+
+    /// Removes replaced and deleted versions of objects from this server's files.
+    pub async fn erase_history(&self) -> Result<(), raft::EraseError> {
+        self.node().erase_history().await
+    }
+
     /// Whether this server is the only one. Then its state is always the newest, and [`Self::read_barrier`] is free.
     pub fn is_alone(&self) -> bool {
         self.node().is_alone()

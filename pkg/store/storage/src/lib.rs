@@ -9,7 +9,8 @@
 //! - A list shows the state at exactly one revision, which it reports; further pages are of the same revision.
 //! - A watch from revision r delivers every change of its prefix after r, once, in order, with the previous object; or
 //!   it ends with an error that tells the client to list again.
-//! - Reads do no disk I/O and no parsing: bodies are served as they were written.
+//! - Reads do no disk I/O and no parsing: bodies are served as they were written. Only those of an [`Encryption`]
+//!   are decrypted first.
 //!
 //! The crate knows nothing of HTTP, authentication, kinds or selectors.
 //!
@@ -17,9 +18,11 @@
 
 mod attributes;
 mod encodings;
+mod encryption;
 mod group;
 mod list;
 mod object;
+mod rekey;
 mod resource_version;
 mod state;
 mod storage;
@@ -27,11 +30,13 @@ mod update;
 mod watch;
 
 pub use attributes::{Attributes, StoredAttributes};
+pub use encryption::Encryption;
 pub use list::{At, ListOptions, Page, Predicate};
 pub use mvcc::{EventKind, Revision};
 pub use object::{NewObject, StoredObject};
 pub use raft::{
-    Integrity, Member, OpenError, PEER_SERVER_NAME, PeerConfig, Problem, StateReport, Timing, Verified, verify,
+    Answerer, AskError, EraseError, Integrity, Member, OpenError, PEER_SERVER_NAME, PeerConfig, Problem, StateReport,
+    Timing, Verified, verify,
 };
 pub use resource_version::{InvalidResourceVersion, ResourceVersion};
 pub use storage::{Config, Statistics, Storage, StorageError};

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use mvcc::{Revision, Snapshot, Store};
 
-use crate::{StorageError, StoredObject};
+use crate::{Encryption, StorageError, StoredObject};
 
 /// The state that a list shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -72,12 +72,17 @@ pub(crate) fn snapshot(store: &Store, at: At) -> Result<Snapshot, StorageError> 
     }
 }
 
-pub(crate) fn list(store: &Store, prefix: &str, options: &ListOptions) -> Result<Page, StorageError> {
+pub(crate) fn list(
+    store: &Store,
+    encryption: &Encryption,
+    prefix: &str,
+    options: &ListOptions,
+) -> Result<Page, StorageError> {
     let snapshot = snapshot(store, options.at)?;
     let mut page = Page { items: Vec::new(), revision: snapshot.revision(), next: None, remaining: None };
     let mut range = snapshot.range(prefix.as_bytes(), options.after.as_deref().map(str::as_bytes));
     for record in range.by_ref() {
-        let object = StoredObject::new(record);
+        let object = encryption.open(record);
         if options.predicate.as_ref().is_some_and(|wanted| !wanted(&object)) {
             continue;
         }

@@ -116,6 +116,8 @@ impl Writer<'_> {
 #[derive(Clone, Debug)]
 pub struct StoredObject {
     record: Arc<Record>,
+    /// The record in the store, if `record` was decrypted from it.
+    encrypted: Option<Arc<Record>>,
 }
 
 static DECODES: LazyLock<Counter> = LazyLock::new(|| {
@@ -123,9 +125,21 @@ static DECODES: LazyLock<Counter> = LazyLock::new(|| {
     component_base::metrics::register("coracle_storage_object_decodes", help, Counter::default())
 });
 
+/// Parses an object with more levels than serde_json takes by default. Earlier versions let a JSON patch store up to
+/// twice as many, and such an object must still be deleted.
+fn decode_deep(body: &[u8]) -> Option<Value> {
+    let mut reader = serde_json::Deserializer::from_slice(body);
+    reader.disable_recursion_limit();
+    serde::Deserialize::deserialize(&mut reader).ok()
+}
+
 impl StoredObject {
     pub(crate) fn new(record: Arc<Record>) -> Self {
-        Self { record }
+        Self { record, encrypted: None }
+    }
+
+    pub(crate) fn decrypted(plain: Record, encrypted: Arc<Record>) -> Self {
+        Self { record: Arc::new(plain), encrypted: Some(encrypted) }
     }
 
     pub(crate) fn record(&self) -> &Arc<Record> {
@@ -160,7 +174,7 @@ impl StoredObject {
     /// The object in a second encoding (protobuf). It is made at the first call and shared by all users of the object,
     /// as long as the cache for encodings has room for it.
     pub fn encoding(&self, make: impl FnOnce(&Self) -> Bytes) -> Bytes {
-        match self.record.extension(Slot::default) {
+        match self.encrypted.as_ref().unwrap_or(&self.record).extension(Slot::default) {
             Some(slot) => slot.get_or_make(|| make(self)),
             None => make(self),
         }
@@ -183,10 +197,12 @@ impl StoredObject {
     /// LIST in the stored version must not need any.
     pub fn decode(&self) -> Value {
         DECODES.inc();
-        serde_json::from_slice(self.body()).unwrap_or_else(|error| {
-            tracing::error!(key = self.key(), %error, "a stored object is not JSON");
-            Value::Null
-        })
+        serde_json::from_slice(self.body()).or_else(|error| decode_deep(self.body()).ok_or(error)).unwrap_or_else(
+            |error| {
+                tracing::error!(key = self.key(), %error, "a stored object is not JSON");
+                Value::Null
+            },
+        )
     }
 
     /// Whether writing `new` would change only the revision.

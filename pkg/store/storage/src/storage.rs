@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mvcc::{Choice, Operation, OutOfRange, Precondition, Revision, Store, Transaction};
 use raft::{Node, OpenError, PeerConfig, ProposeError, Timing};
 
-use crate::{At, Companion, ListOptions, NewObject, Page, StoredAttributes, StoredObject, Watch, list};
+use crate::{At, Companion, Encryption, ListOptions, NewObject, Page, StoredAttributes, StoredObject, Watch, list};
 
 pub use raft::Statistics;
 
@@ -42,6 +42,8 @@ pub struct Config {
     pub timing: Timing,
     /// The program's version, which this server reports to the others.
     pub version: String,
+    /// By default, nothing is encrypted.
+    pub encryption: Encryption,
 }
 
 impl Config {
@@ -61,6 +63,7 @@ impl Config {
             quota_exempt: Vec::new(),
             timing: Timing::default(),
             version: String::new(),
+            encryption: Encryption::default(),
         }
     }
 }
@@ -148,6 +151,14 @@ pub struct Storage {
 struct Inner {
     node: Node,
     object_bytes_max: usize,
+    encryption: Encryption,
+}
+
+/// An object cannot be encrypted.
+impl From<pki::Error> for StorageError {
+    fn from(error: pki::Error) -> Self {
+        Self::Unavailable(error.to_string())
+    }
 }
 
 impl Storage {
@@ -169,11 +180,21 @@ impl Storage {
         node.quota_bytes = config.quota_bytes;
         node.quota_exempt = config.quota_exempt.into_iter().map(Bytes::from).collect();
         let node = Node::open(node).await?;
-        Ok(Self { inner: Arc::new(Inner { node, object_bytes_max: config.object_bytes_max }) })
+        Ok(Self {
+            inner: Arc::new(Inner { node, object_bytes_max: config.object_bytes_max, encryption: config.encryption }),
+        })
     }
 
     pub(crate) fn node(&self) -> &Node {
         &self.inner.node
+    }
+
+    pub(crate) fn encryption(&self) -> &Encryption {
+        &self.inner.encryption
+    }
+
+    fn object(&self, record: Arc<mvcc::Record>) -> StoredObject {
+        self.encryption().open(record)
     }
 
     pub(crate) fn store(&self) -> &Arc<Store> {
@@ -216,12 +237,7 @@ impl Storage {
         if object.body.len() > limit {
             return Err(StorageError::ObjectTooLarge { bytes: object.body.len(), limit });
         }
-        Ok(Operation::Put {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            attributes: object.attributes.encode(),
-            body: object.body,
-            stamp_at: object.stamp_at,
-        })
+        Ok(self.encryption().put(key, object.body, object.stamp_at, object.attributes.encode())?)
     }
 
     /// Performs one operation if its precondition holds, and changes the companions with it if none has changed since
@@ -240,11 +256,11 @@ impl Storage {
         let proposed = self.inner.node.propose(&transaction).await;
         match proposed.map_err(|error| StorageError::from_propose(&error))? {
             mvcc::Outcome::Committed(events) => match events.first() {
-                Some(event) => Ok(Ok(StoredObject::new(event.record.clone()))),
+                Some(event) => Ok(Ok(self.object(event.record.clone()))),
                 None => Ok(Err(Beaten::Object(None))),
             },
             mvcc::Outcome::Conflict { precondition: 0, current } => {
-                Ok(Err(Beaten::Object(current.map(StoredObject::new))))
+                Ok(Err(Beaten::Object(current.map(|record| self.object(record)))))
             }
             mvcc::Outcome::Conflict { .. } => Ok(Err(Beaten::Companion)),
             mvcc::Outcome::Malformed(error) => Err(StorageError::Unavailable(error.to_string())),
@@ -254,13 +270,13 @@ impl Storage {
     /// The newest version of an object on this server, without I/O or parsing. In a group, others may have a newer one:
     /// see [`Self::read_barrier`].
     pub fn get(&self, key: &str) -> Option<StoredObject> {
-        self.store().get(key.as_bytes()).map(StoredObject::new)
+        self.store().get(key.as_bytes()).map(|record| self.object(record))
     }
 
     /// Like [`Self::get`], but from the state that `at` refers to, with its revision.
     pub fn get_at(&self, key: &str, at: At) -> Result<(Option<StoredObject>, Revision), StorageError> {
         let snapshot = list::snapshot(self.store(), at)?;
-        Ok((snapshot.get(key.as_bytes()).map(StoredObject::new), snapshot.revision()))
+        Ok((snapshot.get(key.as_bytes()).map(|record| self.object(record)), snapshot.revision()))
     }
 
     /// Returns when reads show every write that was acknowledged on any server before the call. Free on a single
@@ -272,7 +288,7 @@ impl Storage {
 
     /// The objects whose keys start with `prefix` (which ends in `/`), ordered by key, at one revision.
     pub fn list(&self, prefix: &str, options: &ListOptions) -> Result<Page, StorageError> {
-        list::list(self.store(), prefix, options)
+        list::list(self.store(), self.encryption(), prefix, options)
     }
 
     /// Current number of objects whose keys start with `prefix` (which ends in `/`), without reading them.
@@ -300,7 +316,9 @@ impl Storage {
             find: StoredAttributes::field_in,
         });
         let watcher = self.store().watch_chosen(prefix.as_bytes(), from, choice);
-        watcher.map(Watch::new).map_err(|error| StorageError::out_of_range(error, from))
+        watcher
+            .map(|watcher| Watch::new(watcher, self.encryption().clone()))
+            .map_err(|error| StorageError::out_of_range(error, from))
     }
 
     /// The newest revision.

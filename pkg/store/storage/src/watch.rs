@@ -8,7 +8,7 @@ use mvcc::{Event, EventKind, Revision, Watcher};
 
 pub use mvcc::WatchEnd;
 
-use crate::StoredObject;
+use crate::{Encryption, StoredObject};
 
 /// Events fetched from the store at once. They are shared, so this limits only pointers.
 const BATCH: usize = 64;
@@ -29,14 +29,15 @@ pub struct WatchEvent {
 /// The changes of a prefix, in order. The stream ends only after an error item.
 pub struct Watch {
     watcher: Option<Watcher>,
+    encryption: Encryption,
     batch: VecDeque<Arc<Event>>,
     /// Revision of the last change that was returned.
     last: Option<Revision>,
 }
 
 impl Watch {
-    pub(crate) fn new(watcher: Watcher) -> Self {
-        Self { watcher: Some(watcher), batch: VecDeque::with_capacity(BATCH), last: None }
+    pub(crate) fn new(watcher: Watcher, encryption: Encryption) -> Self {
+        Self { watcher: Some(watcher), encryption, batch: VecDeque::with_capacity(BATCH), last: None }
     }
 
     /// A revision up to which every change of the prefix was returned, for use in bookmarks. It also grows when other
@@ -66,8 +67,8 @@ impl Stream for Watch {
         this.last = Some(event.revision());
         Poll::Ready(Some(Ok(WatchEvent {
             kind: event.kind,
-            object: StoredObject::new(event.record.clone()),
-            previous: event.previous.clone().map(StoredObject::new),
+            object: this.encryption.open(event.record.clone()),
+            previous: event.previous.clone().map(|record| this.encryption.open(record)),
             revision: event.revision(),
         })))
     }

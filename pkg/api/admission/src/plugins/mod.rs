@@ -1,8 +1,11 @@
 //! The built-in plugins, one per file, under upstream's names.
 
+mod always_pull_images;
 mod certificates;
 mod claim_status;
 mod default_storage_class;
+mod event_rate_limit;
+mod external_ips;
 mod ingress_class;
 mod lifecycle;
 mod limit_ranger;
@@ -17,17 +20,20 @@ mod taint_nodes;
 mod tolerations;
 mod topology_labels;
 
+pub use always_pull_images::AlwaysPullImages;
 pub use certificates::{
     CertificateApproval, CertificateSigning, CertificateSubjectRestriction, ClusterTrustBundleAttest,
 };
 pub use claim_status::ResourceClaimStatus;
 pub use default_storage_class::DefaultStorageClass;
+pub use event_rate_limit::{EventLimits, EventRateLimit};
+pub use external_ips::DenyServiceExternalIps;
 pub use ingress_class::DefaultIngressClass;
 pub use lifecycle::NamespaceLifecycle;
 pub use limit_ranger::LimitRanger;
 pub use node_restriction::NodeRestriction;
 pub use pod_resize::{NodeDeclaredFeatureValidator, PodResizeValidator};
-pub use pod_security::PodSecurity;
+pub use pod_security::{PodSecurity, PodSecuritySettings};
 pub use priority::Priority;
 pub use runtime_class::RuntimeClass;
 pub use service_account::ServiceAccount;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::list_mut;
 use crate::{Attributes, Operation, Plugin};
 
+#[derive(Clone, Copy)]
 pub struct DefaultTolerationSeconds {
     pub not_ready_seconds: i64,
     pub unreachable_seconds: i64,

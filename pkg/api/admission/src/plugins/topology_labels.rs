@@ -31,7 +31,9 @@ impl Plugin for PodTopologyLabels {
     fn mutate(&self, a: &Attributes<'_>, object: &mut Value, _: Option<&Value>) -> ApiResult<()> {
         let node = match a.operation {
             Operation::Create if a.is("", "pods") => object.str_at("spec/nodeName"),
-            Operation::Create if a.is_sub("", "pods", "binding") => object.str_at("target/name"),
+            Operation::Create if a.is_sub("", "pods", "binding") || a.is("", "bindings") => {
+                object.str_at("target/name")
+            }
             _ => "",
         };
         if node.is_empty() {

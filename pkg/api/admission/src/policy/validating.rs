@@ -82,6 +82,8 @@ impl Rules for Validations {
 }
 
 const INVALID: &str = "Invalid";
+/// The audit annotation for the action `Audit`.
+const FAILURE: &str = "validation.policy.admission.k8s.io/validation_failure";
 
 /// A failed validation.
 struct Objection {
@@ -148,7 +150,7 @@ fn judge(definition: &Definition<Validations>, ground: &Ground<'_>) -> Vec<Objec
     objections.sort_by_key(|objection| objection.index);
     let mut budget = Budget::new(Budget::REQUEST_MAX);
     for annotation in annotations {
-        if let Err(why) = annotation.publish(&definition.name, &variables, &mut budget)
+        if let Err(why) = annotation.publish(ground.subject().a, &definition.name, &variables, &mut budget)
             && !definition.fails_open
         {
             objections.push(Objection { is_final: true, ..Objection::new(0, why) });
@@ -158,14 +160,23 @@ fn judge(definition: &Definition<Validations>, ground: &Ground<'_>) -> Vec<Objec
 }
 
 impl Annotation {
-    /// There is no audit log; the annotations go into the server's log.
-    fn publish<'a>(&'a self, policy: &str, variables: &Variables<'a>, budget: &mut Budget) -> Result<(), String> {
+    /// Without an audit event, the annotation goes into the server's log.
+    fn publish<'a>(
+        &'a self,
+        a: &Attributes<'_>,
+        policy: &str,
+        variables: &Variables<'a>,
+        budget: &mut Budget,
+    ) -> Result<(), String> {
         let value = self.program.run(variables, budget);
         let value = value.map_err(|why| format!("expression '{}' resulted in error: {why}", self.expression))?;
         let text = value.as_str().unwrap_or_default().trim();
         if !text.is_empty() {
             let text = &text[..text.floor_char_boundary(ANNOTATION_MAX)];
-            tracing::info!(policy, key = self.key, value = text, "audit annotation");
+            match a.annotations {
+                Some(annotations) => annotations.annotate(format!("{policy}/{}", self.key), text.to_owned()),
+                None => tracing::info!(policy, key = self.key, value = text, "audit annotation"),
+            }
         }
         Ok(())
     }
@@ -206,7 +217,10 @@ impl ValidatingPolicies {
                         "message": message, "policy": policy, "binding": name, "expressionIndex": index,
                         "validationActions": binding.actions
                     });
-                    tracing::info!(%failure, "validation failure");
+                    match a.annotations {
+                        Some(annotations) => annotations.annotate(FAILURE.to_owned(), format!("[{failure}]")),
+                        None => tracing::info!(%failure, "validation failure"),
+                    }
                 }
                 if is_final || does("Deny") {
                     refusals.push(Refusal::new(policy, Some(name), &message, reason));

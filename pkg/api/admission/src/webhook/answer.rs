@@ -19,6 +19,8 @@ pub struct Answer {
     /// Empty if nothing changes.
     pub patch: Patch,
     pub warnings: Vec<String>,
+    /// `auditAnnotations`.
+    pub annotations: Value,
 }
 
 /// The request that the response must match.
@@ -43,6 +45,7 @@ pub fn read(bytes: &[u8], question: Question<'_>) -> Result<Answer, String> {
         allowed: response.get("allowed").and_then(Value::as_bool).unwrap_or(false),
         status: response.get("status").cloned().unwrap_or_default(),
         patch: if question.mutating { patch(response, question.version)? } else { Patch::default() },
+        annotations: response.get("auditAnnotations").cloned().unwrap_or_default(),
         warnings: response.array_at("warnings").iter().filter_map(Value::as_str).map(str::to_owned).collect(),
     })
 }

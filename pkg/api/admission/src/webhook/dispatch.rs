@@ -5,7 +5,7 @@ use std::sync::Arc;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use async_trait::async_trait;
 use futures::future::join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Caller;
 use super::answer::{self, Answer, Question};
@@ -17,6 +17,7 @@ use crate::conditions::Subject;
 use crate::exempt;
 use crate::reinvocation::Reinvocation;
 use crate::request::describe;
+use crate::settings::{MUTATING_WEBHOOKS, VALIDATING_WEBHOOKS};
 use crate::versions::Objects;
 use crate::versions::Shown;
 use crate::{Attributes, Authorizer, Extension, Reader};
@@ -35,17 +36,22 @@ struct Kind {
     resource: GroupResource,
     /// Of each configuration, sorted by name.
     hooks: Compiled<Vec<Hook>>,
+    is_disabled: bool,
 }
 
 impl Kind {
     fn new(plural: &str) -> Self {
-        Self { resource: GroupResource::new("admissionregistration.k8s.io", plural), hooks: Compiled::new(Hook::all) }
+        Self {
+            resource: GroupResource::new("admissionregistration.k8s.io", plural),
+            hooks: Compiled::new(Hook::all),
+            is_disabled: false,
+        }
     }
 
     /// Webhooks that may match a request. `None` without any, which is the usual case and costs nothing.
     fn hooks(&self, a: &Attributes<'_>, reader: &dyn Reader) -> Option<Arc<Vec<Arc<Vec<Hook>>>>> {
         let configurations = reader.list(&self.resource, "");
-        let has_any = !configurations.is_empty() && !exempt::from_webhooks(a.group, a.resource);
+        let has_any = !self.is_disabled && !configurations.is_empty() && !exempt::from_webhooks(a.group, a.resource);
         has_any.then(|| self.hooks.of(configurations))
     }
 }
@@ -54,6 +60,15 @@ impl Webhooks {
     pub fn new(reader: Arc<dyn Reader>, authorizer: Arc<dyn Authorizer>, caller: Arc<dyn Caller>) -> Self {
         let (mutating, validating) = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations");
         Self { reader, authorizer, caller, mutating: Kind::new(mutating), validating: Kind::new(validating) }
+    }
+
+    /// Leaves out the kinds of webhooks whose plugins are in `disabled`.
+    #[must_use]
+    pub fn without(mut self, disabled: &[String]) -> Self {
+        for (kind, plugin) in [(&mut self.mutating, MUTATING_WEBHOOKS), (&mut self.validating, VALIDATING_WEBHOOKS)] {
+            kind.is_disabled = disabled.iter().any(|name| name == plugin);
+        }
+        self
     }
 
     /// The request as the webhook sees it; `None` if it does not match.
@@ -83,11 +98,20 @@ impl Webhooks {
         let question = Question { version: hook.version, uid: &uid, mutating };
         let answer = answer::read(&bytes, question).map_err(Failure::NoAnswer)?;
         warn(a, &answer.warnings);
+        for (key, value) in answer.annotations.as_object().into_iter().flatten() {
+            a.annotate(format_args!("{}/{key}", hook.name), || value.as_str().unwrap_or_default().to_owned());
+        }
         if answer.allowed { Ok(answer) } else { Err(Failure::Refused(denied(&hook.name, &answer.status))) }
     }
 
     /// Returns the changed object; `None` if the webhook changes nothing.
-    async fn changed(&self, hook: &Hook, a: &Attributes<'_>, view: View<'_>) -> Result<Option<Value>, Failure> {
+    async fn changed(
+        &self,
+        hook: &Hook,
+        a: &Attributes<'_>,
+        view: View<'_>,
+        turn: Turn,
+    ) -> Result<Option<Value>, Failure> {
         let patch = self.ask(hook, a, &view, true).await?.patch;
         if patch.is_empty() {
             return Ok(None);
@@ -101,6 +125,11 @@ impl Webhooks {
         };
         let mut object = object.into_owned();
         patch.apply(&mut object).map_err(refused)?;
+        if a.annotations.is_some_and(|annotations| annotations.has_objects()) {
+            let facts =
+                || annotation(hook, format_args!(r#""patch":{},"patchType":"JSONPatch""#, json!(patch.operations())));
+            a.annotate(format_args!("patch.{turn}"), facts);
+        }
         a.versions.accept(object, &view.kind).await.map(Some).map_err(Failure::Refused)
     }
 }
@@ -112,11 +141,30 @@ struct View<'o> {
     shown: Shown<'o>,
 }
 
-/// Ignores a missing response if the webhook allows that.
-fn settle(hook: &Hook, failure: Failure) -> ApiResult<()> {
+/// The place of a call among those for a request. It is the end of the keys of audit annotations.
+#[derive(Clone, Copy)]
+struct Turn {
+    round: usize,
+    index: usize,
+}
+
+impl std::fmt::Display for Turn {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "webhook.admission.k8s.io/round_{}_index_{}", self.round, self.index)
+    }
+}
+
+/// The JSON text of an audit annotation, with its fields in upstream's order.
+fn annotation(hook: &Hook, rest: std::fmt::Arguments<'_>) -> String {
+    format!(r#"{{"configuration":{},"webhook":{},{rest}}}"#, json!(hook.configuration), json!(hook.name))
+}
+
+/// Ignores a missing response if the webhook allows that. `key` names the call in the audit event.
+fn settle(a: &Attributes<'_>, hook: &Hook, failure: Failure, key: impl std::fmt::Display) -> ApiResult<()> {
     match failure {
         Failure::NoAnswer(why) if hook.fails_open => {
             tracing::warn!(webhook = hook.name, why, "webhook did not respond; continuing without it");
+            a.annotate(format_args!("failed-open.{key}"), || hook.name.clone());
             Ok(())
         }
         failure => Err(failure.into_error(&hook.name)),
@@ -152,13 +200,18 @@ impl Extension for Webhooks {
     ) -> ApiResult<bool> {
         let Some(hooks) = self.mutating.hooks(a, &*self.reader) else { return Ok(false) };
         let mut changed = false;
-        for hook in hooks.iter().flat_map(|hooks| hooks.iter()) {
+        for (index, hook) in hooks.iter().flat_map(|hooks| hooks.iter()).enumerate() {
+            let turn = Turn { round: pass.round(), index };
             let objects = Objects { new: object.as_deref(), old };
             let Some(view) = self.view(hook, a, objects).await?.filter(|_| pass.is_due(&hook.id)) else { continue };
-            let wanted = self.changed(hook, a, view).await;
-            let wanted = wanted.or_else(|failure| settle(hook, failure).map(|()| None))?;
+            let wanted = self.changed(hook, a, view, turn).await;
+            let mutated = wanted.as_ref().is_ok_and(|wanted| wanted.is_some() && wanted.as_ref() != object.as_deref());
+            let facts = || annotation(hook, format_args!(r#""mutated":{mutated}"#));
+            a.annotate(format_args!("mutation.{turn}"), facts);
+            let wanted =
+                wanted.or_else(|failure| settle(a, hook, failure, format_args!("mutation.{turn}")).map(|()| None))?;
             if let (Some(object), Some(wanted)) = (object.as_deref_mut(), wanted)
-                && *object != wanted
+                && mutated
             {
                 *object = wanted;
                 changed = true;
@@ -180,9 +233,11 @@ impl Extension for Webhooks {
                 views.push((hook, view));
             }
         }
-        let verdicts = views.iter().map(async |(hook, view)| {
+        let verdicts = views.iter().enumerate().map(async |(index, (hook, view))| {
             let answer = self.ask(hook, a, view, false).await;
-            answer.map(drop).or_else(|failure| settle(hook, failure))
+            answer
+                .map(drop)
+                .or_else(|failure| settle(a, hook, failure, format_args!("validating.{}", Turn { round: 0, index })))
         });
         join_all(verdicts).await.into_iter().collect()
     }

@@ -12,6 +12,8 @@ pub struct Hook {
     /// Unique among all webhooks, even while configurations come and go.
     pub id: String,
     pub name: String,
+    /// The name of its configuration.
+    pub configuration: String,
     pub matcher: Matcher,
     pub conditions: Conditions,
     pub client_config: Value,
@@ -33,14 +35,15 @@ impl Hook {
         let owner = configuration.name();
         let id = |place, hook: &Value| format!("{owner}/{}/{place}", hook.str_at("name"));
         let hooks = configuration.array_at("webhooks").iter().enumerate();
-        hooks.map(|(place, hook)| Self::new(id(place, hook), hook)).collect()
+        hooks.map(|(place, hook)| Self::new(id(place, hook), owner, hook)).collect()
     }
 
-    fn new(id: String, hook: &Value) -> Self {
+    fn new(id: String, configuration: &str, hook: &Value) -> Self {
         let seconds = hook.i64_at("timeoutSeconds").unwrap_or(SECONDS);
         let versions = hook.array_at("admissionReviewVersions").iter().filter_map(Value::as_str);
         Self {
             id,
+            configuration: configuration.to_owned(),
             name: hook.str_at("name").to_owned(),
             matcher: Matcher::of_webhook(hook),
             conditions: Conditions::new(hook.array_at("matchConditions"), false),

@@ -40,6 +40,10 @@ impl Patch {
         why.ends_with(FAILED_TEST)
     }
 
+    pub fn operations(&self) -> &[Value] {
+        &self.0
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -152,6 +156,9 @@ fn add(
 }
 
 fn replace(object: &mut Value, path: &str, value: Value) -> Result<(), String> {
+    if path.split('/').count() + depth(&value, DEPTH_MAX) > DEPTH_MAX {
+        return Err(format!("error in replace for path: '{path}': too deep"));
+    }
     if path.is_empty() {
         if !value.is_object() && !value.is_array() {
             return Err("replace operation value must be object or array".to_owned());

@@ -1,6 +1,7 @@
 //! Bindings of policies.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_subdomain, is_path_segment_name};
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
@@ -48,11 +49,12 @@ fn parameters(errors: &mut ErrorList, at: &Path, reference: &Value) {
 fn actions(errors: &mut ErrorList, at: &Path, spec: &Value) {
     const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
     let list: Vec<&str> = spec.texts("validationActions").collect();
+    let is_repeated = repeats(&list);
     for (i, action) in list.iter().enumerate() {
         if !ACTIONS.contains(action) {
             errors.push(Error::not_supported(&at.index(i), *action, ACTIONS));
         }
-        if list[..i].contains(action) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at.index(i), *action));
         }
     }

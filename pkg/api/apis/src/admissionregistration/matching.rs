@@ -1,6 +1,7 @@
 //! Common parts of webhooks, policies and bindings: rules that match requests, and match conditions.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_path_segment_name, is_qualified_name};
 use serde_json::{Map, Value, json};
 
@@ -33,10 +34,11 @@ pub fn resources(errors: &mut ErrorList, at: &Path, matched: &Value) {
 
 fn named_rule(errors: &mut ErrorList, at: &Path, rule: &Value) {
     let names: Vec<&str> = rule.texts("resourceNames").collect();
+    let is_repeated = repeats(&names);
     for (i, name) in names.iter().enumerate() {
         let path = at.child("resourceNames").index(i);
         errors.extend(is_path_segment_name(name).into_iter().map(|e| Error::invalid(&path, *name, e)));
-        if names[..i].contains(name) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&path, *name));
         }
     }
@@ -115,6 +117,7 @@ pub fn conditions(errors: &mut ErrorList, at: &Path, conditions: &[Value], param
     if conditions.len() > MAX {
         errors.push(Error::too_many(at, conditions.len(), MAX));
     }
+    let is_repeated = repeats(conditions.iter().map(|item| item.text("name")));
     for (i, condition) in conditions.iter().enumerate() {
         let at = at.index(i);
         let expression = condition.text("expression");
@@ -125,7 +128,7 @@ pub fn conditions(errors: &mut ErrorList, at: &Path, conditions: &[Value], param
         }
         check::required_text(errors, &at, condition, "name", is_qualified_name);
         let name = condition.text("name");
-        if !name.is_empty() && conditions[..i].iter().any(|c| c.text("name") == name) {
+        if !name.is_empty() && is_repeated[i] {
             errors.push(Error::duplicate(&at.child("name"), name));
         }
     }

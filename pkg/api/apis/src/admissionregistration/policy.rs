@@ -1,6 +1,7 @@
 //! ValidatingAdmissionPolicies and MutatingAdmissionPolicies.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_subdomain, is_qualified_name};
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
@@ -8,6 +9,9 @@ use serde_json::Value;
 use super::{expressions, matching};
 use crate::tree::{Fill, Tree, spec_mut};
 use crate::{check, conditions};
+
+/// Each variable is compiled with all earlier ones, which takes quadratic time. Upstream has no limit.
+const VARIABLES_MAX: usize = 1000;
 
 pub fn default(policy: &mut Object) {
     let Some(spec) = spec_mut(policy) else { return };
@@ -40,7 +44,11 @@ pub fn validate(policy: &Object, old: Option<&Object>) -> ErrorList {
         let (at, params) = (at.child("matchConditions"), spec.has("paramKind"));
         matching::conditions(&mut errors, &at, spec.list("matchConditions"), params);
     }
-    let mut cel = is_new.then(|| expressions::Policy::new(spec, !is_validating));
+    let is_long = is_new && spec.list("variables").len() > VARIABLES_MAX;
+    if is_long {
+        errors.push(Error::too_many(&at.child("variables"), spec.list("variables").len(), VARIABLES_MAX));
+    }
+    let mut cel = (is_new && !is_long).then(|| expressions::Policy::new(spec, !is_validating));
     for (i, variable) in spec.list("variables").iter().enumerate() {
         validate_variable(&mut errors, &at.child("variables").index(i), variable, cel.as_mut());
     }
@@ -149,6 +157,7 @@ fn audit_annotations(errors: &mut ErrorList, at: &Path, policy: &Object, cel: Ce
         let why = format!("must not have more than {COUNT_MAX} auditAnnotations");
         errors.push(Error::invalid(at, spec.field("auditAnnotations").clone(), why));
     }
+    let is_repeated = repeats(list.iter().map(|item| item.text("key")));
     for (i, annotation) in list.iter().enumerate() {
         let at = at.index(i);
         let key = annotation.text("key");
@@ -167,7 +176,7 @@ fn audit_annotations(errors: &mut ErrorList, at: &Path, policy: &Object, cel: Ce
         } else if let Some(cel) = cel {
             cel.annotation(errors, &at.child("valueExpression"), written);
         }
-        if list[..i].iter().any(|a| a.text("key") == key) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at.child("key"), key));
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_subdomain, is_valid_port_num};
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::Value;
@@ -112,8 +113,9 @@ fn review_versions(errors: &mut ErrorList, at: &Path, webhook: &Value, rules: Ru
         errors.push(Error::required(at, format!("must specify one of {known}")));
         return;
     }
+    let is_repeated = repeats(&list);
     for (i, version) in list.iter().enumerate() {
-        if list[..i].contains(version) {
+        if is_repeated[i] {
             errors.push(Error::invalid(&at.index(i), *version, "duplicate version"));
         } else {
             errors.extend(is_dns1035_label(version).into_iter().map(|e| Error::invalid(&at.index(i), *version, e)));

@@ -2,6 +2,7 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::time::now_rfc3339;
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_subdomain};
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::{Value, json};
@@ -163,8 +164,7 @@ fn versions(errors: &mut ErrorList, at: &Path, spec: &Value, old: Option<&Value>
         version::validate(errors, &at, version, spec, old);
     }
     let mut refuse = |why: &str| errors.push(Error::invalid(&list_at, spec.field("versions").clone(), why));
-    let repeats = |i: usize| list[..i].iter().any(|v| v.text("name") == list[i].text("name"));
-    if (0..list.len()).any(repeats) {
+    if repeats(list.iter().map(|version| version.text("name"))).contains(&true) {
         refuse("must contain unique version names");
     }
     if list.iter().filter(|v| v.flag("storage")).count() != 1 {
@@ -233,8 +233,9 @@ fn conversion(errors: &mut ErrorList, at: &Path, conversion: &Value, old: Option
     if list.is_empty() {
         errors.push(Error::required(&versions_at, ""));
     }
+    let is_repeated = repeats(&list);
     for (i, version) in list.iter().enumerate() {
-        if list[..i].contains(version) {
+        if is_repeated[i] {
             errors.push(Error::invalid(&versions_at.index(i), *version, "duplicate version"));
         } else {
             let reasons = is_dns1035_label(version).into_iter();

@@ -135,7 +135,7 @@ fn selectable(errors: &mut ErrorList, at: &Path, version: &Value, why: &str) {
         errors.push(Error::invalid(at, "", why));
         return;
     }
-    let mut seen: Vec<&str> = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
     for (i, field) in fields.iter().enumerate() {
         let (at, path) = (at.index(i).child("jsonPath"), field.text("jsonPath"));
         if path.is_empty() {
@@ -157,10 +157,8 @@ fn selectable(errors: &mut ErrorList, at: &Path, version: &Value, why: &str) {
                        formats are allowed.";
             errors.push(Error::invalid(&at, path, why));
         }
-        if seen.contains(&path) {
+        if !seen.insert(path) {
             errors.push(Error::duplicate(&at, path));
-        } else {
-            seen.push(path);
         }
     }
     if seen.len() > FIELDS_MAX {

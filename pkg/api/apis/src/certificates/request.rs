@@ -1,6 +1,7 @@
 //! CertificateSigningRequests.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::{Object, UserInfo, duration::human_duration, meta::ObjectExt, meta::object_mut};
 use base64::Engine;
 use pki::inspect::{certificate_facts, pem_blocks};
@@ -196,7 +197,6 @@ fn validate(request: &Object, old: Option<&Object>) -> ErrorList {
 fn usages(errors: &mut ErrorList, at: &Path, spec: &Value, old: Option<&Value>) {
     let list: Vec<&str> = spec.texts("usages").collect();
     let is_unknown = |usage: &str| !USAGES.contains(&usage);
-    let repeats = |list: &[&str], i: usize| list[..i].contains(&list[i]);
     let before: Vec<&str> = old.map(|old| old.texts("usages").collect()).unwrap_or_default();
     if list.is_empty() {
         errors.push(Error::required(at, ""));
@@ -205,8 +205,8 @@ fn usages(errors: &mut ErrorList, at: &Path, spec: &Value, old: Option<&Value>) 
         let unknown = list.iter().enumerate().filter(|(_, usage)| is_unknown(usage));
         errors.extend(unknown.map(|(i, usage)| Error::not_supported(&at.index(i), *usage, USAGES)));
     }
-    if !(0..before.len()).any(|i| repeats(&before, i)) {
-        let repeated = (0..list.len()).filter(|i| repeats(&list, *i));
+    if !repeats(&before).contains(&true) {
+        let repeated = (0..).zip(repeats(&list)).filter_map(|(i, is_repeated)| is_repeated.then_some(i));
         errors.extend(repeated.map(|i| Error::duplicate(&at.index(i), list[i])));
     }
 }
@@ -215,9 +215,10 @@ fn validate_conditions(errors: &mut ErrorList, request: &Object, old: Option<&Ob
     let list = conditions(request);
     let before = old.map_or(&[][..], conditions);
     let has = |list: &[Value], kind: &str| list.iter().any(|c| c.text("type") == kind);
-    let repeats = |list: &[Value], i: usize| has(&list[..i], list[i].text("type"));
+    let repeats = |list: &[Value]| repeats(list.iter().map(|condition| condition.text("type")));
+    let (is_repeated, mut decisions) = (repeats(list), std::collections::BTreeSet::new());
     let had_both = APPROVAL.iter().all(|kind| has(before, kind));
-    let (had_empty, had_repeated) = (has(before, ""), (0..before.len()).any(|i| repeats(before, i)));
+    let (had_empty, had_repeated) = (has(before, ""), repeats(before).contains(&true));
     let at = Path::new("status").child("conditions");
     for (i, condition) in list.iter().enumerate() {
         let (path, kind, status) = (at.index(i), condition.text("type"), condition.text("status"));
@@ -231,10 +232,11 @@ fn validate_conditions(errors: &mut ErrorList, request: &Object, old: Option<&Ob
             errors.push(Error::not_supported(&path.child("status"), status, known));
         }
         let other = APPROVAL.iter().find(|other| APPROVAL.contains(&kind) && **other != kind);
-        if !had_both && other.is_some_and(|other| has(&list[..i], other)) {
+        if !had_both && other.is_some_and(|other| decisions.contains(other)) {
             errors.push(Error::invalid(&at, kind, "Approved and Denied conditions are mutually exclusive"));
         }
-        if !had_repeated && repeats(list, i) {
+        decisions.insert(kind);
+        if !had_repeated && is_repeated[i] {
             errors.push(Error::duplicate(&path.child("type"), kind));
         }
     }

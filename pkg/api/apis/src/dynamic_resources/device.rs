@@ -2,6 +2,7 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::quantity::Quantity;
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name};
 use serde_json::Value;
 
@@ -164,13 +165,15 @@ pub fn binding_conditions(errors: &mut ErrorList, at: &Path, owner: &Value) {
         items(errors, &at.child(field), owner.list(field), CONDITIONS_MAX, &rule);
     }
     let [wanted, failing] = FIELDS.map(|field| owner.texts(field).collect::<Vec<_>>());
+    let is_wanted: std::collections::BTreeSet<_> = wanted.iter().collect();
     for (field, list) in [(FIELDS[0], &wanted), (FIELDS[1], &failing)] {
+        let is_repeated = repeats(list);
         for (i, name) in list.iter().enumerate() {
             let path = at.child(field).index(i);
-            if list[..i].contains(name) {
+            if is_repeated[i] {
                 errors.push(Error::duplicate(&path, *name));
             }
-            if field == FIELDS[1] && wanted.contains(name) {
+            if field == FIELDS[1] && is_wanted.contains(name) {
                 let why = "bindingFailureConditions must not overlap with bindingConditions";
                 errors.push(Error::invalid(&path, *name, why));
             }

@@ -5,6 +5,7 @@ mod schema;
 
 use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 
 use crate::resource::{Row, Subresource};
 use crate::tree::Tree;
@@ -22,10 +23,11 @@ pub const ROWS: &[Row] = &[schema::ROW, level::ROW];
 fn conditions(object: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
     let list = object.field("status").list("conditions");
+    let is_repeated = repeats(list.iter().map(|item| item.text("type")));
     for (i, condition) in list.iter().enumerate() {
         let at = Path::new("status").child("conditions").index(i).child("type");
         let kind = condition.text("type");
-        if list[..i].iter().any(|c| c.text("type") == kind) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at, kind));
         }
         if kind.is_empty() {

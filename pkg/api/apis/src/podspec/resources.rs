@@ -202,7 +202,8 @@ pub fn is_overcommit_allowed(name: &str) -> bool {
 
 /// Checks the names of the pod's claims, each at most once, as a whole or by request.
 fn claim_names(errors: &mut ErrorList, owner: &Path, resources: &Value, claims: &[Value]) {
-    let mut seen: Vec<(&str, &str)> = Vec::new();
+    let mut seen: BTreeSet<(&str, &str)> = BTreeSet::new();
+    let known = std::cell::LazyCell::new(|| claims.iter().map(|c| c.text("name")).filter(|n| !n.is_empty()).collect());
     for (i, claim) in resources.list("claims").iter().enumerate() {
         let at = owner.child("claims").index(i);
         let (name, request) = (claim.text("name"), claim.text("request"));
@@ -217,21 +218,23 @@ fn claim_names(errors: &mut ErrorList, owner: &Path, resources: &Value, claims: 
             if seen.contains(&(name, request)) {
                 errors.push(Error::duplicate(&at, format!("{name}/{request}")));
             } else if request.is_empty() {
-                let parts = seen.iter().filter(|(other, _)| *other == name);
+                let parts = seen.range((name, "")..).take_while(|(other, _)| *other == name);
                 errors.extend(parts.map(|_| Error::duplicate(&at, name)));
             }
-            seen.push((name, request));
+            seen.insert((name, request));
         }
-        unknown_claim(errors, &at, name, claims);
+        unknown_claim(errors, &at, name, &known);
     }
 }
 
-fn unknown_claim(errors: &mut ErrorList, at: &Path, name: &str, claims: &[Value]) {
-    let known: BTreeSet<&str> = claims.iter().map(|c| c.text("name")).filter(|n| !n.is_empty()).collect();
+/// The number of claims that an error names.
+const NAMED_MAX: usize = 20;
+
+fn unknown_claim(errors: &mut ErrorList, at: &Path, name: &str, known: &BTreeSet<&str>) {
     if known.contains(name) {
         return;
     }
-    let list = known.into_iter().collect::<Vec<_>>().join(", ");
+    let list = known.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
     let which = if list.is_empty() { " which is empty".to_owned() } else { format!(": {list}") };
     let mut error = Error::not_found(at, name);
     error.detail = format!("must be one of the names in pod.spec.resourceClaims{which}");

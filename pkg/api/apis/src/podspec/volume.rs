@@ -16,6 +16,8 @@ pub type Volumes<'a> = BTreeMap<&'a str, &'a Value>;
 
 pub fn validate_all<'a>(errors: &mut ErrorList, spec_at: &Path, volumes: &'a [Value], pod_name: &str) -> Volumes<'a> {
     let mut legal = Volumes::new();
+    let ephemeral: BTreeSet<_> =
+        volumes.iter().filter(|volume| volume.has("ephemeral")).map(|volume| volume.text("name")).collect();
     for (i, volume) in volumes.iter().enumerate() {
         let at = spec_at.child("volumes").index(i);
         let before = errors.len();
@@ -29,7 +31,7 @@ pub fn validate_all<'a>(errors: &mut ErrorList, spec_at: &Path, volumes: &'a [Va
             legal.insert(name, volume);
         }
         let claim = volume.field("persistentVolumeClaim").text("claimName");
-        if !pod_name.is_empty() && volumes.iter().any(|v| v.has("ephemeral") && is_claim_of(claim, pod_name, v)) {
+        if !pod_name.is_empty() && volume_of(claim, pod_name).is_some_and(|name| ephemeral.contains(name)) {
             let path = at.child("persistentVolumeClaim").child("claimName");
             let why = "must not reference a PVC that gets created for an ephemeral volume";
             errors.push(Error::invalid(&path, claim, why));
@@ -39,8 +41,8 @@ pub fn validate_all<'a>(errors: &mut ErrorList, spec_at: &Path, volumes: &'a [Va
 }
 
 /// Whether `claim` will be the claim of the ephemeral `volume` of the pod.
-fn is_claim_of(claim: &str, pod_name: &str, volume: &Value) -> bool {
-    claim.strip_prefix(pod_name).and_then(|rest| rest.strip_prefix('-')) == Some(volume.text("name"))
+fn volume_of<'a>(claim: &'a str, pod_name: &str) -> Option<&'a str> {
+    claim.strip_prefix(pod_name)?.strip_prefix('-')
 }
 
 /// In the order of the checks: of two sources, the later one is refused.
@@ -126,7 +128,9 @@ pub fn validate_mounts(
 ) {
     let mounts = items(fields.volume_mounts);
     let devices = items(fields.volume_devices);
-    let mut paths = BTreeSet::new();
+    let (mut paths, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let [device_names, device_paths] =
+        ["name", "devicePath"].map(|field| devices.iter().map(|device| device.text(field)).collect::<BTreeSet<_>>());
     for (i, mount) in mounts.iter().enumerate() {
         let at = || owner.child("volumeMounts").index(i);
         let (name, path) = (mount.text("name"), mount.text("mountPath"));
@@ -142,18 +146,20 @@ pub fn validate_mounts(
         if !paths.insert(path) {
             errors.push(Error::invalid(&at().child("mountPath"), path, "must be unique"));
         }
-        if devices.iter().any(|d| d.text("name") == name) {
+        names.insert(name);
+        if device_names.contains(name) {
             errors.push(Error::invalid(&at().child("name"), name, "must not already exist in volumeDevices"));
         }
-        if devices.iter().any(|d| d.text("devicePath") == path) {
+        if device_paths.contains(path) {
             let why = "must not already exist as a path in volumeDevices";
             errors.push(Error::invalid(&at().child("mountPath"), path, why));
         }
         sub_paths(errors, owner, &at, mount);
         propagation(errors, owner, container, mount);
     }
+    let (mounted, mut earlier) = (Taken { names, paths }, Taken::default());
     for (i, device) in devices.iter().enumerate() {
-        one_device(errors, &owner.child("volumeDevices").index(i), i, device, container, volumes);
+        one_device(errors, &owner.child("volumeDevices").index(i), device, &mounted, &mut earlier, volumes);
     }
 }
 
@@ -198,13 +204,26 @@ fn propagation(errors: &mut ErrorList, owner: &Path, container: &Value, mount: &
     }
 }
 
-fn one_device(errors: &mut ErrorList, at: &Path, i: usize, device: &Value, container: &Value, volumes: &Volumes<'_>) {
+/// The volumes and paths of a container's mounts, or of its devices.
+#[derive(Default)]
+struct Taken<'a> {
+    names: BTreeSet<&'a str>,
+    paths: BTreeSet<&'a str>,
+}
+
+fn one_device<'a>(
+    errors: &mut ErrorList,
+    at: &Path,
+    device: &'a Value,
+    mounted: &Taken<'_>,
+    earlier: &mut Taken<'a>,
+    volumes: &Volumes<'_>,
+) {
     let (name, path) = (device.text("name"), device.text("devicePath"));
-    let earlier = &container.list("volumeDevices")[..i];
     let has_backsteps = |path: &str| path.split('/').any(|part| part == "..");
     if name.is_empty() {
         errors.push(Error::required(&at.child("name"), ""));
-    } else if earlier.iter().any(|d| d.text("name") == name) {
+    } else if !earlier.names.insert(name) {
         errors.push(Error::invalid(&at.child("name"), name, "must be unique"));
     }
     match volumes.get(name) {
@@ -218,17 +237,16 @@ fn one_device(errors: &mut ErrorList, at: &Path, i: usize, device: &Value, conta
     if path.is_empty() {
         errors.push(Error::required(&at.child("devicePath"), ""));
     }
-    if earlier.iter().any(|d| d.text("devicePath") == path && !has_backsteps(path)) {
+    if !earlier.paths.insert(path) && !has_backsteps(path) {
         errors.push(Error::invalid(&at.child("devicePath"), path, "must be unique"));
     }
     if has_backsteps(path) {
         errors.push(Error::invalid(&at.child("devicePath"), path, "can not contain backsteps ('..')"));
     }
-    let mounts = container.list("volumeMounts");
-    if mounts.iter().any(|m| m.text("name") == name) {
+    if mounted.names.contains(name) {
         errors.push(Error::invalid(&at.child("name"), name, "must not already exist in volumeMounts"));
     }
-    if mounts.iter().any(|m| m.text("mountPath") == path) {
+    if mounted.paths.contains(path) {
         let why = "must not already exist as a path in volumeMounts";
         errors.push(Error::invalid(&at.child("devicePath"), path, why));
     }

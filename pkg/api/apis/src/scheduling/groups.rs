@@ -2,6 +2,7 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::meta::object_mut;
+use apimachinery::validation::repeats;
 use apimachinery::{Object, meta::ObjectExt};
 use model::Subresource;
 use serde_json::{Value, json};
@@ -162,10 +163,11 @@ fn templates(workload: &Object) -> ErrorList {
     if templates.len() > TEMPLATES_MAX {
         errors.push(Error::too_many(&at, templates.len(), TEMPLATES_MAX));
     }
+    let is_repeated = repeats(templates.iter().map(|item| item.text("name")));
     for (i, template) in templates.iter().enumerate() {
         let at = at.index(i);
         check::required_text(&mut errors, &at, template, "name", apimachinery::validation::is_dns1123_label);
-        if templates[..i].iter().any(|other| other.text("name") == template.text("name")) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at.child("name"), template.text("name")));
         }
         policy(&mut errors, &at, template);

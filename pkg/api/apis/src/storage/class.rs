@@ -13,6 +13,8 @@ use crate::podspec::warnings::deprecated_node_label;
 use crate::resource::{Column, Functions, Row};
 use crate::tree::{Fill, Tree};
 
+use std::collections::BTreeSet;
+
 pub const STORAGE: Row = Row {
     answers_deleted: true,
     short_names: &["sc"],
@@ -139,34 +141,30 @@ fn parameters(errors: &mut ErrorList, class: &Object) {
 
 /// Checks where volumes can be created; no two terms may be equal.
 fn topologies(errors: &mut ErrorList, at: &Path, terms: &[Value]) {
-    let mut seen: Vec<Vec<(&str, Vec<&str>)>> = Vec::new();
+    let mut seen = BTreeSet::new();
     for (i, term) in terms.iter().enumerate() {
         let list_at = at.index(i).child("matchLabelExpressions");
-        let mut said: Vec<(&str, Vec<&str>)> = Vec::new();
+        let (mut said, mut keys) = (BTreeSet::new(), BTreeSet::new());
         for (j, expression) in term.list("matchLabelExpressions").iter().enumerate() {
             let at = list_at.index(j);
-            let (key, mut values) = (expression.text("key"), Vec::new());
+            let (key, mut values) = (expression.text("key"), BTreeSet::new());
             if expression.list("values").is_empty() {
                 errors.push(Error::required(&at.child("values"), ""));
             }
             for (k, value) in expression.texts("values").enumerate() {
-                if values.contains(&value) {
+                if !values.insert(value) {
                     errors.push(Error::duplicate(&at.child("values").index(k), value));
                 }
-                values.push(value);
             }
             check::text(errors, &at, "key", key, is_qualified_name);
-            if said.iter().any(|(other, _)| *other == key) {
+            if !keys.insert(key) {
                 errors.push(Error::duplicate(&at.child("key"), key));
             }
-            values.sort_unstable();
-            said.push((key, values));
+            said.insert((key, values));
         }
-        said.sort_unstable();
-        if seen.contains(&said) {
+        if !seen.insert(said) {
             errors.push(Error::duplicate(&list_at, ""));
         }
-        seen.push(said);
     }
 }
 

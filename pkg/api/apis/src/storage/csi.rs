@@ -2,6 +2,7 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::is_qualified_name;
+use apimachinery::validation::repeats;
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::{Value, json};
 
@@ -103,9 +104,10 @@ fn validate_driver(driver: &Object) -> ErrorList {
 
 /// Checks for one request per audience.
 fn token_requests(errors: &mut ErrorList, at: &Path, requests: &[Value]) {
+    let is_repeated = repeats(requests.iter().map(|item| item.text("audience")));
     for (i, request) in requests.iter().enumerate() {
         let (at, audience) = (at.index(i), request.text("audience"));
-        if requests[..i].iter().any(|r| r.text("audience") == audience) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at.child("audience"), audience));
             continue;
         }
@@ -155,6 +157,7 @@ fn validate_node(node: &Object) -> ErrorList {
     const ID_MAX: usize = 256;
     let mut errors = ErrorList::new();
     let drivers = node.field("spec").list("drivers");
+    let is_repeated = repeats(drivers.iter().map(|item| item.text("name")));
     for (i, driver) in drivers.iter().enumerate() {
         let at = Path::new("spec").child("drivers").index(i);
         driver_name(&mut errors, &at.child("name"), driver.text("name"));
@@ -164,7 +167,7 @@ fn validate_node(node: &Object) -> ErrorList {
             errors.push(Error::invalid(&at.child("nodeID"), driver.text("nodeID"), why));
         }
         check::nonnegative(&mut errors, &at.child("allocatable"), driver.field("allocatable"), "count");
-        if drivers[..i].iter().any(|d| d.text("name") == driver.text("name")) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at.child("name"), driver.text("name")));
         }
         let keys: Vec<&str> = driver.texts("topologyKeys").collect();

@@ -6,6 +6,7 @@ mod versions;
 use std::sync::Arc;
 
 use admission::policy::{MutatingPolicies, ValidatingPolicies};
+use admission::settings::{MUTATING_POLICIES, Settings, SettingsError, VALIDATING_POLICIES};
 use admission::webhook::Webhooks;
 use admission::{Attributes, Chain, Kind};
 use apimachinery::ApiResult;
@@ -30,25 +31,31 @@ impl ChainHook {
         registry: &Arc<Registry>,
         authorizer: Arc<dyn auth::authz::Authorizer>,
         outbound: Arc<Outbound>,
-        tolerations: admission::plugins::DefaultTolerationSeconds,
-    ) -> Self {
+        settings: Settings,
+    ) -> Result<Self, SettingsError> {
         let reader = Arc::new(AdmissionReader::new(registry.clone()));
         let authorizer = Arc::new(Permissions(authorizer));
         let kinds = Arc::new(kinds::Served(registry.clone()));
         let mutating = MutatingPolicies::new(reader.clone(), authorizer.clone(), kinds.clone());
         let validating = ValidatingPolicies::new(reader.clone(), authorizer.clone(), kinds);
-        let webhooks = Webhooks::new(reader.clone(), authorizer.clone(), outbound);
-        let chain = Chain::new(admission::Config { reader, authorizer, disabled: Vec::new() })
-            .with_plugin(tolerations)
-            .with_extension(Arc::new(mutating))
-            .with_extension(Arc::new(validating))
-            .with_extension(Arc::new(webhooks));
-        Self::new(Arc::new(chain))
+        let webhooks = Webhooks::new(reader.clone(), authorizer.clone(), outbound).without(&settings.disabled);
+        let mut chain = Chain::checked(admission::Config { reader, authorizer, settings: settings.clone() })?;
+        if settings.runs(MUTATING_POLICIES) {
+            chain = chain.with_extension(Arc::new(mutating));
+        }
+        if settings.runs(VALIDATING_POLICIES) {
+            chain = chain.with_extension(Arc::new(validating));
+        }
+        Ok(Self::new(Arc::new(chain.with_extension(Arc::new(webhooks)))))
     }
 }
 
 #[async_trait]
 impl AdmissionHook for ChainHook {
+    fn reads_managed_fields(&self) -> bool {
+        self.0.has_users_rules()
+    }
+
     async fn mutate(&self, review: &Review<'_>, object: Option<&mut Value>, old: Option<&Value>) -> ApiResult<()> {
         self.0.mutate(&asked(review).attributes(), object, old).await
     }
@@ -108,6 +115,7 @@ impl<W: Fn(String) + Send + Sync, O: Fn() -> Value + Send + Sync> Asked<'_, W, O
             options,
             versions,
             warn,
+            annotations: call.stated.annotations,
         }
     }
 }

@@ -119,7 +119,8 @@ pub fn options(review: &Review<'_>) -> Value {
         put("dryRun", json!(["All"]));
     }
     let Some(deletion) = review.deletion else {
-        put("fieldManager", call.field_manager.into());
+        let stated = [("fieldManager", call.stated.field_manager), ("fieldValidation", call.stated.field_validation)];
+        stated.into_iter().filter(|(_, text)| !text.is_empty()).for_each(|(name, text)| put(name, text.into()));
         return options.into();
     };
     if let Some(seconds) = deletion.grace_period_seconds {

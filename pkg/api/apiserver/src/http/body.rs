@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 
 use super::received::Received;
 
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub use component_base::http::BoxError;
 
 /// The maximum size of a request body.
 pub const REQUEST_BODY_MAX: usize = 3 * 1024 * 1024;
@@ -24,6 +24,8 @@ pub enum RequestBody {
     /// From a network connection that may carry further requests.
     Received(Received),
     InProcess(UnsyncBoxBody<Bytes, BoxError>),
+    /// Read already.
+    Whole(Bytes),
 }
 
 impl http_body::Body for RequestBody {
@@ -38,6 +40,7 @@ impl http_body::Body for RequestBody {
             Self::Network(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
             Self::Received(body) => body.poll_frame(context).map_err(Into::into),
             Self::InProcess(body) => Pin::new(body).poll_frame(context),
+            Self::Whole(bytes) => Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes))))),
         }
     }
 
@@ -46,6 +49,7 @@ impl http_body::Body for RequestBody {
             Self::Network(body) => body.is_end_stream(),
             Self::Received(body) => body.is_end_stream(),
             Self::InProcess(body) => body.is_end_stream(),
+            Self::Whole(bytes) => bytes.is_empty(),
         }
     }
 
@@ -54,13 +58,19 @@ impl http_body::Body for RequestBody {
             Self::Network(body) => body.size_hint(),
             Self::Received(body) => body.size_hint(),
             Self::InProcess(body) => body.size_hint(),
+            Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
         }
     }
 }
 
 impl RequestBody {
     /// Reads the whole body, up to `REQUEST_BODY_MAX`.
-    pub async fn read(mut self) -> ApiResult<Bytes> {
+    pub async fn read(self) -> ApiResult<Bytes> {
+        self.read_with(|_| Ok(())).await
+    }
+
+    /// The same, but `grows` gets the length so far before each part is kept, and may refuse it.
+    pub async fn read_with(mut self, mut grows: impl FnMut(usize) -> ApiResult<()>) -> ApiResult<Bytes> {
         let too_large =
             || ApiError::request_too_large(format!("Request entity too large: limit is {REQUEST_BODY_MAX}"));
         let hint = http_body::Body::size_hint(&self).lower();
@@ -75,6 +85,7 @@ impl RequestBody {
             if first.len() + rest.len() + data.len() > REQUEST_BODY_MAX {
                 return Err(too_large());
             }
+            grows(first.len() + rest.len() + data.len())?;
             // Small bodies arrive in one frame, which needs no copy.
             if first.is_empty() && rest.is_empty() {
                 first = data;

@@ -21,6 +21,9 @@ use super::respond::Response;
 /// Upstream skips as much.
 const REST_MAX: usize = 256 << 10;
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for a body that is refused for its size. Many clients read no response until they have sent everything.
+const REFUSED_MAX: usize = 256 << 20;
+const REFUSED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A body that returns its unread rest to the connection when it is dropped.
 pub struct Received {
@@ -57,20 +60,31 @@ impl Unread {
     pub async fn settle(self, response: &mut Response) {
         let rest = self.0.lock().take();
         let Some(rest) = rest.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS) else { return };
-        let near = rest.begun && rest.body.size_hint().lower() <= REST_MAX as u64;
-        if !near || !tokio::time::timeout(REST_TIMEOUT, skip(rest.body)).await.unwrap_or(false) {
+        let size = rest.body.size_hint();
+        let is_refused = matches!(response.status(), StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS);
+        let is_skipped = if !rest.begun {
+            false
+        } else if is_refused && size.upper().is_none_or(|size| size > REST_MAX as u64) {
+            // The response does not wait for that.
+            tokio::spawn(tokio::time::timeout(REFUSED_TIMEOUT, skip(rest.body, REFUSED_MAX)));
+            false
+        } else {
+            size.lower() <= REST_MAX as u64
+                && tokio::time::timeout(REST_TIMEOUT, skip(rest.body, REST_MAX)).await.unwrap_or(false)
+        };
+        if !is_skipped {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
     }
 }
 
 /// Returns true if the body ended within the limit.
-async fn skip(mut body: Incoming) -> bool {
+async fn skip(mut body: Incoming, limit: usize) -> bool {
     let mut length = 0;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else { return false };
         length += frame.data_ref().map_or(0, Bytes::len);
-        if length > REST_MAX {
+        if length > limit {
             return false;
         }
     }

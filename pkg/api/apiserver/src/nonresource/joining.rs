@@ -9,11 +9,13 @@
 //! | `POST /v1-coracle/servers/NAME` | the server token | adds a server that is ready to receive the state |
 //! | `DELETE /v1-coracle/servers/NAME` | administrators | removes a server |
 //! | `GET /v1-coracle/store` | administrators | statistics of the store on all servers |
+//! | `GET /v1-coracle/keys` | administrators | the state of certificates and keys on all servers |
+//! | `POST /v1-coracle/keys` | administrators | begins to replace some of them |
 
 use apimachinery::status::Details;
 use apimachinery::{ApiError, ApiResult};
 use auth::authn::join_token::SERVER_USER;
-use auth::bootstrap::joining::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH, STORE_PATH};
+use auth::bootstrap::joining::{AUTHORITY_PATH, CONFIG_PATH, KEYS_PATH, SERVERS_PATH, STORE_PATH};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use serde_json::Value;
@@ -28,6 +30,7 @@ pub fn is_path(path: &str) -> bool {
         || path == CONFIG_PATH
         || path == SERVERS_PATH
         || path == STORE_PATH
+        || path == KEYS_PATH
         || server_name(path).is_some()
 }
 
@@ -57,6 +60,13 @@ pub async fn serve(context: &Context<'_>, path: &str, body: RequestBody) -> ApiR
         (&Method::GET, CONFIG_PATH, _) => joining.config(),
         (&Method::GET, SERVERS_PATH, _) => joining.servers().await?,
         (&Method::GET, STORE_PATH, _) => joining.store().await?,
+        (&Method::GET, KEYS_PATH, _) => joining.keys().await?,
+        (&Method::POST, KEYS_PATH, _) => {
+            let request = json_of(body).await?;
+            joining.rotate(&request)?;
+            tracing::info!(%request, user = context.user.name, "replacing keys of the cluster");
+            request
+        }
         (&Method::POST, SERVERS_PATH, _) => {
             let request = joiner(context, body).await?;
             let answer = joining.admit(&request);
@@ -87,6 +97,10 @@ async fn joiner(context: &Context<'_>, body: RequestBody) -> ApiResult<Value> {
         let why = "servers need the server token to join: see server/token in the data folder of a server".to_owned();
         return Err(ApiError::new(403, "Forbidden", why));
     }
+    json_of(body).await
+}
+
+async fn json_of(body: RequestBody) -> ApiResult<Value> {
     let bytes = body.read().await?;
     serde_json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("not JSON: {error}")))
 }

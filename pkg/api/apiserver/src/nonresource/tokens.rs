@@ -9,14 +9,15 @@ use crate::http::respond::{self, Response};
 use crate::state::Context;
 
 pub fn jwks(context: &Context<'_>) -> Response {
-    let keys = auth::token::jwks(&[context.server.config.issuer.verifying_key()]);
+    let keys = auth::token::jwks(&context.server.config.issuer.verifying_keys());
     public(HeaderValue::from_static("application/jwk-set+json"), &keys)
 }
 
 pub fn openid_configuration(context: &Context<'_>) -> Response {
     let config = &context.server.config;
-    let uri = keys_uri(SocketAddr::new(config.advertise_address, config.secure_port));
-    let keys = [config.issuer.verifying_key()];
+    let own = || keys_uri(SocketAddr::new(config.advertise_address, config.secure_port));
+    let uri = config.jwks_uri.clone().unwrap_or_else(own);
+    let keys = config.issuer.verifying_keys();
     let document = auth::token::openid_configuration(config.issuer.name(), &uri, &keys);
     public(HeaderValue::from_static("application/json"), &document)
 }

@@ -17,6 +17,7 @@ use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::dial::Abrupt;
 use super::dial::{self, BoxStream};
 use super::pods::{self, Pods};
 use super::{Destination, Way, trust};
@@ -113,16 +114,16 @@ impl tower::Service<Uri> for Connector {
 
     fn call(&mut self, _: Uri) -> Self::Future {
         let connector = self.clone();
-        Box::pin(async move { Ok(Secure(TokioIo::new(connector.connect().await?))) })
+        Box::pin(async move { Ok(Secure(TokioIo::new(Abrupt(connector.connect().await?)))) })
     }
 }
 
 /// A TLS connection that reports the negotiated HTTP version.
-pub struct Secure(TokioIo<TlsStream<BoxStream>>);
+pub struct Secure(TokioIo<Abrupt<TlsStream<BoxStream>>>);
 
 impl Connection for Secure {
     fn connected(&self) -> Connected {
-        let (_, session) = self.0.inner().get_ref();
+        let (_, session) = self.0.inner().0.get_ref();
         let connected = Connected::new();
         if session.alpn_protocol() == Some(b"h2") { connected.negotiated_h2() } else { connected }
     }

@@ -63,27 +63,31 @@ impl Converter for Conversion {
         api_version: &str,
     ) -> Result<Vec<Object>, ConversionError> {
         let uid = uuid::Uuid::new_v4().to_string();
+        let versions = webhook.array_at("conversionReviewVersions").iter().filter_map(Value::as_str);
+        let version = versions.into_iter().find(|version| matches!(*version, "v1" | "v1beta1")).unwrap_or("v1");
         let review = json!({
-            "kind": "ConversionReview", "apiVersion": "apiextensions.k8s.io/v1",
+            "kind": "ConversionReview", "apiVersion": format!("apiextensions.k8s.io/{version}"),
             "request": { "uid": uid, "desiredAPIVersion": api_version, "objects": objects },
         });
         let client_config = webhook.get("clientConfig").cloned().unwrap_or_default();
         let bytes = self.post(client_config, review.to_string().into_bytes()).map_err(ConversionError::Call)?;
-        read(&bytes, &uid).map_err(ConversionError::Answer)
+        read(&bytes, &uid, version).map_err(ConversionError::Answer)
     }
 }
 
 /// Returns the converted objects, or the error.
-fn read(bytes: &[u8], uid: &str) -> Result<Vec<Object>, String> {
+fn read(bytes: &[u8], uid: &str, version: &str) -> Result<Vec<Object>, String> {
     let mut review: Value = serde_json::from_slice(bytes)
         .map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
     let given = GroupVersion::parse(review.str_at("apiVersion")).with_kind(review.str_at("kind"));
-    let expected = GroupVersion::new("apiextensions.k8s.io", "v1").with_kind("ConversionReview");
-    if given != expected {
+    let expected = GroupVersion::new("apiextensions.k8s.io", version).with_kind("ConversionReview");
+    // Upstream checks neither the kind nor the UID of an answer in `v1beta1`.
+    let is_strict = version == "v1";
+    if is_strict && given != expected {
         return Err(format!("expected webhook response of {expected}, got {given}"));
     }
     let response = review.get_mut("response").filter(|response| !response.is_null()).ok_or("no response provided")?;
-    if response.str_at("uid") != uid {
+    if is_strict && response.str_at("uid") != uid {
         return Err(format!("expected response.uid={uid:?}, got {:?}", response.str_at("uid")));
     }
     match (response.str_at("result/status"), response.str_at("result/message")) {
@@ -123,7 +127,7 @@ mod tests {
                 Err("no response provided"),
             ),
         ] {
-            assert_eq!(read(review.to_string().as_bytes(), "u"), want.map_err(str::to_owned), "{review}");
+            assert_eq!(read(review.to_string().as_bytes(), "u", "v1"), want.map_err(str::to_owned), "{review}");
         }
     }
 }

@@ -158,7 +158,7 @@ pub async fn tls(stream: BoxStream, address: IpAddr) -> ApiResult<BoxStream> {
 
 /// A TLS stream whose other side may close without `close_notify`, as many servers do. HTTP detects truncated bodies by
 /// their length.
-struct Abrupt<S>(S);
+pub(super) struct Abrupt<S>(pub(super) S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for Abrupt<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

@@ -1,7 +1,7 @@
 //! Connections to other servers: webhooks for admission and conversion, aggregated API servers, token issuers, and
 //! kubelets. All use HTTPS, to a Service of the cluster or a configured URL.
 //!
-//! Connections are reused, with HTTP/2 if the server supports it. Redirects are not followed. Start reading at
+//! Connections are reused, with HTTP/2 if the server supports it. Only issuers may redirect. Start reading at
 //! [`Outbound`]; `place` identifies a server, `trust` verifies it, and `webhook` sends a request.
 
 mod connector;

@@ -176,6 +176,7 @@ mod tests {
                 name,
                 user: &self.user,
                 field_manager: "test",
+                stated: Default::default(),
                 dry_run: false,
                 admission: &NoAdmission,
                 warnings: std::sync::Mutex::default(),

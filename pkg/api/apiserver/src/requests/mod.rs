@@ -1,6 +1,8 @@
 //! The path of every request from the connection to its handler.
 
+mod auditing;
 mod dispatch;
+mod isolation;
 mod limits;
 pub mod peer;
 pub mod pipeline;

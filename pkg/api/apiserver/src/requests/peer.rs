@@ -1,5 +1,6 @@
 //! The client of a connection.
 
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,8 @@ use rustls::pki_types::CertificateDer;
 const REMEMBERED: Duration = Duration::from_secs(60);
 
 pub struct Peer {
-    in_process: bool,
+    /// `None` for a caller in this process.
+    address: Option<IpAddr>,
     certificates: Vec<CertificateDer<'static>>,
     user: Mutex<Option<(Arc<UserInfo>, Instant)>>,
 }
@@ -19,15 +21,23 @@ pub struct Peer {
 impl Peer {
     /// A caller in this process, which may state its user.
     pub fn in_process() -> Self {
-        Self { in_process: true, certificates: Vec::new(), user: Mutex::new(None) }
+        Self { address: None, certificates: Vec::new(), user: Mutex::new(None) }
     }
 
-    pub fn network(certificates: Vec<CertificateDer<'static>>) -> Self {
-        Self { in_process: false, certificates, user: Mutex::new(None) }
+    pub fn network(address: IpAddr, certificates: Vec<CertificateDer<'static>>) -> Self {
+        Self { address: Some(address), certificates, user: Mutex::new(None) }
     }
 
     pub fn is_in_process(&self) -> bool {
-        self.in_process
+        self.address.is_none()
+    }
+
+    pub fn address(&self) -> IpAddr {
+        self.address.unwrap_or(Ipv6Addr::LOCALHOST.into())
+    }
+
+    pub fn forget(&self) {
+        *self.user.lock() = None;
     }
 
     pub fn certificates(&self) -> &[CertificateDer<'static>] {

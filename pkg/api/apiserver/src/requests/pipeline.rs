@@ -1,10 +1,12 @@
-//! The steps of every request: deadline, authentication, impersonation, fairness, authorization, dispatch, metrics.
+//! The steps of every request: deadline, authentication, audit, impersonation, fairness, authorization, isolation,
+//! dispatch, metrics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use apimachinery::{ApiError, ApiResult, UserInfo};
+use audit::Stage;
 use auth::Attributes;
 use bytes::Bytes;
 use fairness::{Flow, Ticket};
@@ -15,14 +17,15 @@ use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use registry::Found;
 
+use super::auditing::{self, Audited};
 use super::peer::Peer;
-use super::{dispatch, limits, width};
+use super::{dispatch, isolation, limits, width};
 use crate::http::body::RequestBody;
 use crate::http::path::RequestInfo;
 use crate::http::query::Query;
 use crate::http::respond::{self, Response};
 use crate::nonresource::joining;
-use crate::state::{Context, State};
+use crate::state::{Context, State, attributes_of};
 
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
@@ -32,8 +35,9 @@ const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prio
 pub struct Patient;
 
 /// Values that are set during a request and outlive its handler.
-#[derive(Default)]
 struct Admitted {
+    started: Instant,
+    audited: OnceLock<Audited>,
     flow: OnceLock<Arc<Flow>>,
     ticket: OnceLock<Ticket>,
 }
@@ -60,7 +64,8 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     let served = server.metrics.start(&info, found);
     let patient = info.is_long_running() && info.verb != "watch";
     let limit = if info.is_long_running() { Ok(None) } else { limits::deadline(&query).map(Some) };
-    let admitted = Admitted::default();
+    let is_long_running = info.is_long_running();
+    let mut admitted = Admitted { started, audited: OnceLock::new(), flow: OnceLock::new(), ticket: OnceLock::new() };
     let outcome = match limit {
         Ok(limit) => {
             let work = run(&server, &parts, info, found, query, body, upgrade, &peer, limit, &admitted);
@@ -72,14 +77,18 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
         }
         Err(error) => Ok(Err(error)),
     };
-    let mut response = match outcome {
-        Ok(Ok(response)) => respond::compress(&parts.headers, response),
-        Ok(Err(error)) => respond::error(&parts, &error),
-        Err(_) => {
-            tracing::error!(path = parts.uri.path(), "request handler panicked");
-            respond::error(&parts, &ApiError::internal("the server failed to handle this request"))
-        }
-    };
+    let mut audited = admitted.audited.take();
+    let outcome = outcome.unwrap_or_else(|_| {
+        tracing::error!(path = parts.uri.path(), "request handler panicked");
+        audited.iter_mut().for_each(Audited::panicked);
+        Err(ApiError::internal("the server failed to handle this request"))
+    });
+    let (mut response, error) =
+        outcome.map_or_else(|error| (respond::error(&parts, &error), Some(error)), |response| (response, None));
+    if let Some(audited) = audited {
+        Box::pin(audited.finish(&mut response, error.as_ref(), is_long_running)).await;
+    }
+    let mut response = respond::compress(&parts.headers, response);
     if let Some(flow) = admitted.flow.get() {
         response.headers_mut().insert(FLOW_SCHEMA, uid(&flow.schema_uid));
         response.headers_mut().insert(PRIORITY_LEVEL, uid(&flow.level_uid));
@@ -122,22 +131,38 @@ async fn run<'a>(
     if let Some(starting) = joining::not_yet(server, parts) {
         return Err(starting);
     }
-    let user = authenticate(server, parts, peer).await?;
+    let user = authenticate(server, parts, peer).await;
+    let name = selected_name(&info, &query);
+    let trail = server.config.auditor.as_ref().and_then(|auditor| {
+        let nobody = UserInfo::default();
+        let attributes = attributes_of(user.as_deref().unwrap_or(&nobody), &info, &query, name.as_deref());
+        let audited = Audited::begin(auditor, parts, peer, &attributes, admitted.started)?;
+        Some(admitted.audited.get_or_init(|| audited).trail.clone())
+    });
+    let user = user?;
+    if trail.as_ref().is_some_and(|trail| !trail.record(Stage::RequestReceived)) {
+        return Err(ApiError::internal("failed to store audit event"));
+    }
     let user = match auth::impersonation::impersonate(&parts.headers, &user, &*server.config.authorizer)? {
-        Some(other) => Arc::new(other),
+        Some(other) => {
+            trail.iter().for_each(|trail| trail.impersonates(&other));
+            Arc::new(other)
+        }
         None => user,
     };
     let is_in_process = peer.is_in_process();
-    let context = Context { server, parts, info, found, query, user, is_in_process, upgrade: Mutex::new(upgrade) };
-    let name = selected_name(&context);
+    let context =
+        Context { server, parts, info, found, query, user, is_in_process, trail, upgrade: Mutex::new(upgrade) };
     let attributes = context.attributes(name.as_deref());
     // Like upstream, streams to kubelets need no seat, and watches only need one while they start.
     if !context.info.is_long_running() || context.info.verb == "watch" {
         let patience = limits::patience(limit);
         enter(&context, &attributes, if is_in_process { None } else { Some(patience) }, admitted).await?;
     }
-    auth::authz::require(&*server.config.authorizer, &attributes)?;
-    dispatch::serve(&context, body).await
+    let decision = server.config.authorizer.authorize(&attributes);
+    context.trail.iter().for_each(|trail| auditing::note_decision(trail, &decision));
+    decision.require(&attributes)?;
+    isolation::serve(&context, body).await
 }
 
 /// Waits for a seat. Callers in this process have no `patience` and wait as long as necessary.
@@ -190,11 +215,11 @@ fn has_token(headers: &HeaderMap) -> bool {
 }
 
 /// A list with `metadata.name=x` is authorized like a request for that object.
-fn selected_name(context: &Context<'_>) -> Option<String> {
-    if !matches!(context.info.verb, "list" | "watch" | "deletecollection") || !context.info.name.is_empty() {
+fn selected_name(info: &RequestInfo<'_>, query: &Query<'_>) -> Option<String> {
+    if !matches!(info.verb, "list" | "watch") || !info.name.is_empty() {
         return None;
     }
-    let text = context.query.get("fieldSelector");
+    let text = query.get("fieldSelector");
     if !text.contains("metadata.name") {
         return None;
     }

@@ -1,5 +1,6 @@
 //! Decodes request bodies: media type, kind, unknown fields, types.
 
+use apimachinery::annotate::Annotate as _;
 use apimachinery::decode::{ContentType, Decoded, decode};
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult, GroupVersion, GroupVersionKind, field, text, yaml_keys};
@@ -50,12 +51,13 @@ fn read_tree(
     bytes: &[u8],
     refuse: impl Fn(&str) -> ApiError,
 ) -> ApiResult<Decoded> {
-    let unreadable = |error: ApiError| refuse(error.message());
+    let unreadable = |error: ApiError| if error.code() == 413 { error } else { refuse(error.message()) };
     match media_type(context) {
         "" | "application/json" | "*/*" => decode(bytes, ContentType::Json).map_err(unreadable),
         YAML => decode(bytes, ContentType::Yaml).map_err(unreadable),
         protobuf::MEDIA_TYPE => match protobuf::decode(bytes, kind) {
             Ok(object) => Ok(Decoded { object, duplicates: Vec::new() }),
+            Err((_, protobuf::ProtobufError::TooLarge(limit))) => Err(limit.into()),
             Err((None, why)) => Err(refuse(&why.to_string())),
             Err((Some(named), why)) => Err(ApiError::bad_request(format!(
                 "{} in version {:?} cannot be handled as a {}: {why}",
@@ -123,6 +125,9 @@ fn object_of_bytes(context: &Context<'_>, expected: &Expected<'_>, bytes: &Bytes
         Misfit::Type(why) => schema::decode_error(kind, &why),
         Misfit::Strict(texts) => schema::strict_error(kind, &texts),
     })?;
+    if let Some(trail) = &context.trail {
+        trail.request_object(&expected.defaulted(&object, trail.has_objects()));
+    }
     Ok(Body { object, warnings })
 }
 

@@ -1,5 +1,7 @@
 //! The expected kind of a request's body.
 
+use std::borrow::Cow;
+
 use apimachinery::GroupVersionKind;
 use apimachinery::decode::TypeError;
 use registry::Found;
@@ -20,6 +22,17 @@ impl Expected<'_> {
             Some(found) => found.resource.strategy.conform(found.version, object),
             None => schema::conform(&self.kind, object),
         }
+    }
+
+    /// The object for an audit event: with its defaults, if the event `has_objects`.
+    pub fn defaulted<'o>(&self, object: &'o Value, has_objects: bool) -> Cow<'o, Value> {
+        let mut object = Cow::Borrowed(object);
+        // Built-in kinds have defaults only for their storage version.
+        let has_defaults = |found: &Found<'_>| self.is_custom() || found.version.name == found.resource.storage_version;
+        if let Some(found) = self.found.filter(|found| has_objects && has_defaults(found)) {
+            found.resource.strategy.default(object.to_mut());
+        }
+        object
     }
 
     pub fn is_custom(&self) -> bool {

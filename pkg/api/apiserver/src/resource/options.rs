@@ -139,6 +139,13 @@ pub async fn delete(context: &Context<'_>, body: RequestBody) -> ApiResult<(Dele
         let mut tree = decode::bare_tree(context, &kind, &bytes)?.object;
         // Also removes defaults that protobuf writes for unset fields.
         schema::conform(&kind, &mut tree).map_err(|error| ApiError::bad_request(error.0))?;
+        let recorded = || {
+            let mut options = tree.clone();
+            // Upstream records its internal form.
+            (options["kind"], options["apiVersion"]) = ("DeleteOptions".into(), "meta.k8s.io/__internal".into());
+            Some(options)
+        };
+        context.trail.iter().for_each(|trail| trail.request_body(recorded));
         // With a body, upstream ignores the query. A client that sends `dryRun` does not want the object deleted, so it
         // applies here in any case.
         let asked = dry_runs(context);

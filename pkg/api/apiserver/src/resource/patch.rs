@@ -35,6 +35,11 @@ const ACCEPTED: &str = "application/json-patch+json, application/merge-patch+jso
 const ACCEPTED_FOR_CUSTOM: &str =
     "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
 
+fn audit(context: &Context<'_>, patch: &Bytes) {
+    let parsed = || decode_bytes(patch, ContentType::Json).or_else(|_| decode_bytes(patch, ContentType::Yaml)).ok();
+    context.trail.iter().for_each(|trail| trail.request_body(|| parsed().map(|decoded| decoded.object)));
+}
+
 /// The type of the patch in the body.
 pub fn type_of(context: &Context<'_>) -> ApiResult<PatchType> {
     PatchType::from_content_type(media_type(context)).ok_or_else(|| unsupported(ACCEPTED))
@@ -43,6 +48,7 @@ pub fn type_of(context: &Context<'_>) -> ApiResult<PatchType> {
 impl<'a> Patch<'a> {
     /// Parses any patch except server-side apply, which is a [`Configuration`].
     pub fn read(context: &Context<'_>, expected: impl Into<Expected<'a>>, bytes: &Bytes) -> ApiResult<Self> {
+        audit(context, bytes);
         let expected = expected.into();
         let validation = field_validation(context);
         if context.query.find("force").is_some() {
@@ -135,6 +141,7 @@ pub struct Configuration {
 impl Configuration {
     /// Parses YAML or JSON.
     pub fn read(context: &Context<'_>, bytes: &Bytes) -> ApiResult<Self> {
+        audit(context, bytes);
         let validation = field_validation(context);
         if context.query.get("fieldManager").is_empty() {
             let path = field::Path::new("fieldManager");
@@ -146,7 +153,8 @@ impl Configuration {
         let refused = |why: &str| ApiError::bad_request(format!("error decoding YAML: {why}"));
         let decoded = match json {
             Some(decoded) => decoded,
-            None => decode_bytes(bytes, ContentType::Yaml).map_err(|error| refused(error.message()))?,
+            None => decode_bytes(bytes, ContentType::Yaml)
+                .map_err(|error| if error.code() == 413 { error } else { refused(error.message()) })?,
         };
         if !decoded.object.is_object() {
             return Err(refused("error unmarshaling JSON: the document is not a map"));

@@ -20,7 +20,7 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -
     let media = negotiate(context.headers(), &context.query, false)?;
     let decode::Body { mut object, warnings } = decode::object(context, found, body).await?;
     if found.resource.plural == "bindings" {
-        return subresource::bind_named(context, &object).await;
+        return subresource::bind_named(context, found, object).await;
     }
     settle_namespace(context, found, &mut object)?;
     let errors = found.resource.strategy.validate(&object);
@@ -32,7 +32,7 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -
         "subjectaccessreviews" | "localsubjectaccessreviews" => access_review(context, &object, None),
         "selfsubjectaccessreviews" => access_review(context, &object, Some(&context.user)),
         "selfsubjectrulesreviews" => rules_review(context, &object)?,
-        "selfsubjectreviews" => json!({ "userInfo": user_info(&context.user) }),
+        "selfsubjectreviews" => json!({ "userInfo": context.user.to_value() }),
         _ => return Err(method_not_allowed()),
     };
     let map = object_mut(&mut object);
@@ -52,7 +52,7 @@ async fn token_review(context: &Context<'_>, review: &Value) -> ApiResult<Value>
         review.array_at("spec/audiences").iter().filter_map(|a| a.as_str().map(str::to_owned)).collect();
     Ok(match context.server.config.tokens.review_and_learn(token, &audiences).await {
         Ok(Some(verified)) => {
-            let mut status = json!({ "authenticated": true, "user": user_info(&verified.user) });
+            let mut status = json!({ "authenticated": true, "user": verified.user.to_value() });
             if !verified.audiences.is_empty() {
                 status["audiences"] = json!(verified.audiences);
             }
@@ -61,20 +61,6 @@ async fn token_review(context: &Context<'_>, review: &Value) -> ApiResult<Value>
         Ok(None) => json!({ "authenticated": false, "error": "invalid bearer token" }),
         Err(why) => json!({ "authenticated": false, "error": format!("[invalid bearer token, {why}]") }),
     })
-}
-
-fn user_info(user: &UserInfo) -> Value {
-    let mut info = json!({ "username": user.name });
-    if !user.uid.is_empty() {
-        info["uid"] = user.uid.as_str().into();
-    }
-    if !user.groups.is_empty() {
-        info["groups"] = json!(user.groups);
-    }
-    if !user.extra.is_empty() {
-        info["extra"] = json!(user.extra);
-    }
-    info
 }
 
 /// A review about a namespace must be sent to that namespace.

@@ -1,5 +1,6 @@
 //! Subresources: scale, binding, eviction, token, and parts of objects with their own rules.
 
+use apimachinery::annotate::Annotate as _;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::PatchType;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
@@ -51,8 +52,9 @@ fn created(context: &Context<'_>, call: &Call<'_>) -> ApiResult<Response> {
 
 async fn binding(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
     let kind = GroupVersionKind::new("", "v1", "Binding");
-    let decode::Body { object, warnings } = decode::object(context, &kind, body).await?;
+    let decode::Body { mut object, warnings } = decode::object(context, &kind, body).await?;
     let call = context.call(found, "binding")?;
+    admit(context, &call, &kind, &mut object).await?;
     warnings.into_iter().for_each(|text| call.warn(text));
     if object.name() != call.name {
         return Err(ApiError::bad_request("name in URL does not match name in Binding object"));
@@ -62,24 +64,37 @@ async fn binding(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> 
 }
 
 /// The deprecated endpoint `bindings`, where the body names the pod.
-pub async fn bind_named(context: &Context<'_>, binding: &Value) -> ApiResult<Response> {
+pub async fn bind_named(context: &Context<'_>, found: Found<'_>, mut binding: Value) -> ApiResult<Response> {
+    let name = binding.name().to_owned();
+    let own = Call { name: &name, ..context.call(found, "")? };
+    admit(context, &own, &GroupVersionKind::new("", "v1", "Binding"), &mut binding).await?;
     let pods = context.registry().built_in().newest("", "pods").ok_or_else(ApiError::page_not_found)?;
     let call = Call { name: binding.name(), ..context.call(pods, "binding")? };
-    context.registry().bind(&call, binding).await?;
-    created(context, &call)
+    context.registry().bind(&call, &binding).await?;
+    created(context, &own)
+}
+
+/// Runs admission for the body of a POST that is not stored.
+async fn admit(context: &Context<'_>, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) -> ApiResult<()> {
+    if object.namespace().is_empty() {
+        object.metadata_mut().insert("namespace".to_owned(), call.namespace.into());
+    }
+    context.registry().admit_create(call, kind, object).await
 }
 
 async fn eviction(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
     let kind = GroupVersionKind::new("policy", "v1", "Eviction");
-    let decode::Body { object, warnings } = decode::object(context, &kind, body).await?;
+    let decode::Body { mut object, warnings } = decode::object(context, &kind, body).await?;
+    let call = context.call(found, "eviction")?;
+    admit(context, &call, &kind, &mut object).await?;
     if object.name() != context.info.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
     let deletion = object.get("deleteOptions").cloned().unwrap_or(Value::Null);
     let dry_run = context.query.dry_run() || !deletion.array_at("dryRun").is_empty();
-    let call = Call { dry_run, ..context.call(found, "eviction")? };
+    let call = Call { dry_run, ..call };
     warnings.into_iter().for_each(|text| call.warn(text));
-    context.registry().evict(&call, &object, &options::delete_of_tree(&deletion)?).await?;
+    context.registry().evict(&call, &options::delete_of_tree(&deletion)?).await?;
     created(context, &call)
 }
 
@@ -90,12 +105,22 @@ async fn token(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> Ap
     let registry = context.registry();
     let account = registry.get(found.resource, &context.info.namespace, &context.info.name)?.decode();
     let call = context.call(found, "token")?;
+    let spec = apimachinery::meta::object_mut(&mut object["spec"]);
+    spec.entry("expirationSeconds").or_insert(auth::token::DEFAULT_EXPIRATION_SECONDS.into());
+    spec.entry("boundObjectRef").or_insert(Value::Null);
+    object["status"] = serde_json::json!({ "token": "", "expirationTimestamp": null });
+    object.metadata_mut().entry("namespace").or_insert(call.namespace.into());
+    let review = call.review_as(registry::Operation::Create, kind.clone());
+    call.admission.mutate(&review, Some(&mut object), None).await?;
     settle_token_owner(&kind, &mut object, &account)?;
-    registry.admit_create(&call, &kind, &mut object).await?;
+    call.admission.validate(&review, Some(&object), None).await?;
     let get = |resource: &GroupResource, namespace: &str, name: &str| {
         registry.read(&resource.group, &resource.resource, namespace, name)
     };
-    let mut answer = auth::token::token_request(&context.server.config.issuer, &account, object, get)?;
+    let (mut answer, id) = auth::token::token_request(&context.server.config.issuer, &account, object, get)?;
+    if let Some(trail) = &context.trail {
+        trail.annotate("authentication.kubernetes.io/issued-credential-id".to_owned(), format!("JTI={id}"));
+    }
     if call.dry_run {
         // The token of a dry run would be valid.
         answer["status"]["token"] = "".into();
@@ -115,6 +140,7 @@ fn settle_token_owner(kind: &GroupVersionKind, request: &mut Value, account: &Va
         return Err(ApiError::conflict(&resource, account.name(), why));
     }
     let metadata = request.metadata_mut();
+    metadata.entry("name").or_insert(account.name().into());
     metadata.insert("uid".to_owned(), account.uid().into());
     metadata.insert("creationTimestamp".to_owned(), apimachinery::time::now_rfc3339().into());
     Ok(())

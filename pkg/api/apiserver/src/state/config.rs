@@ -22,8 +22,12 @@ pub struct Config {
     pub tokens: Arc<auth::authn::BearerToken>,
     /// Signs ServiceAccount tokens.
     pub issuer: Arc<auth::token::Issuer>,
+    /// The address of its public keys in the discovery document; by default that of this server.
+    pub jwks_uri: Option<String>,
     /// See [`crate::ChainHook`].
     pub admission: Arc<dyn AdmissionHook>,
+    /// `None` without an audit log.
+    pub auditor: Option<Arc<audit::Auditor>>,
     pub tls: Arc<rustls::ServerConfig>,
     /// The client certificate for kubelets, and the CA that signed their certificates.
     pub kubelet_tls: Arc<rustls::ClientConfig>,
@@ -47,11 +51,17 @@ pub struct Config {
     pub snapshots: Option<Arc<dyn Snapshots>>,
 }
 
-/// The certificates (PEM) of the authorities that sign client certificates. Extension API servers read them from the
-/// ConfigMap `kube-system/extension-apiserver-authentication`.
-#[derive(Clone, Debug, Default)]
+/// The authorities that sign client certificates. Extension API servers read them from the ConfigMap
+/// `kube-system/extension-apiserver-authentication`.
+#[derive(Clone, Debug)]
 pub struct ClientAuthorities {
-    pub client_ca: String,
-    /// Signs the certificates of proxies that pass on users in headers.
-    pub request_header_ca: String,
+    pub clients: pki::ClientVerifier,
+    /// They sign the certificates of proxies that pass on users in headers.
+    pub request_header: pki::Roots,
+}
+
+impl ClientAuthorities {
+    pub fn of(pki: &pki::Pki) -> Self {
+        Self { clients: pki.client_verifier(), request_header: pki.roots(pki::Ca::RequestHeader) }
+    }
 }

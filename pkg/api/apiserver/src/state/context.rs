@@ -10,7 +10,7 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
-use registry::{Call, Found, Registry};
+use registry::{Call, Found, Registry, Stated};
 
 use super::State;
 use crate::http::path::RequestInfo;
@@ -30,6 +30,8 @@ pub struct Context<'a> {
     pub user: Arc<UserInfo>,
     /// Whether the caller is a part of this process.
     pub is_in_process: bool,
+    /// The audit event, if the policy wants one.
+    pub trail: Option<Arc<audit::Trail>>,
     /// The connection, for requests that change the protocol. It can be taken once.
     pub upgrade: Mutex<Option<OnUpgrade>>,
 }
@@ -53,6 +55,11 @@ impl Context<'_> {
             name: &self.info.name,
             user: &self.user,
             field_manager: self.field_manager(),
+            stated: Stated {
+                field_manager: self.query.get("fieldManager"),
+                field_validation: self.query.get("fieldValidation"),
+                annotations: self.trail.as_deref().map(|trail| trail as _),
+            },
             dry_run: self.query.dry_run(),
             admission: &*self.server.config.admission,
             warnings: std::sync::Mutex::default(),
@@ -80,25 +87,34 @@ impl Context<'_> {
     /// The attributes for authorization. `name` replaces the one in the path, for a selector that matches a single
     /// object.
     pub fn attributes<'c>(&'c self, name: Option<&'c str>) -> Attributes<'c> {
-        let info = &self.info;
-        Attributes {
-            user: &self.user,
-            verb: info.verb,
-            api_group: info.group,
-            api_version: info.version,
-            namespace: &info.namespace,
-            resource: info.resource,
-            subresource: info.subresource,
-            name: name.unwrap_or(&info.name),
-            path: info.path,
-            resource_request: info.is_resource,
-            field_selector: self.query.get("fieldSelector"),
-        }
+        attributes_of(&self.user, &self.info, &self.query, name)
     }
 
     /// The namespace of a list, watch or deletecollection request; `None` means all.
     pub fn scope(&self, found: Found<'_>) -> Option<&str> {
         Some(&*self.info.namespace).filter(|namespace| found.resource.namespaced && !namespace.is_empty())
+    }
+}
+
+/// The attributes of a request by `user`. `name` replaces the one in the path.
+pub fn attributes_of<'a>(
+    user: &'a UserInfo,
+    info: &'a RequestInfo<'_>,
+    query: &'a Query<'_>,
+    name: Option<&'a str>,
+) -> Attributes<'a> {
+    Attributes {
+        user,
+        verb: info.verb,
+        api_group: info.group,
+        api_version: info.version,
+        namespace: &info.namespace,
+        resource: info.resource,
+        subresource: info.subresource,
+        name: name.unwrap_or(&info.name),
+        path: info.path,
+        resource_request: info.is_resource,
+        field_selector: query.get("fieldSelector"),
     }
 }
 

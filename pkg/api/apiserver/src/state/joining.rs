@@ -39,6 +39,12 @@ pub trait Joining: Send + Sync {
     /// Statistics of the store on all servers.
     async fn store(&self) -> ApiResult<Value>;
 
+    /// The state of certificates and keys on all servers, without anything secret.
+    async fn keys(&self) -> ApiResult<Value>;
+
+    /// Begins to replace some of them. [`Self::keys`] shows the progress.
+    fn rotate(&self, request: &Value) -> ApiResult<()>;
+
     /// Why clients should not use this server: its state differs from that of the others.
     fn store_problem(&self) -> Option<String>;
 

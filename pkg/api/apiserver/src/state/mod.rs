@@ -3,6 +3,7 @@
 mod config;
 mod context;
 pub mod joining;
+pub mod lanes;
 mod metrics;
 mod readiness;
 pub mod snapshots;
@@ -23,13 +24,14 @@ use metrics::Metrics;
 use readiness::Readiness;
 
 pub use config::{ClientAuthorities, Config};
-pub use context::{Context, META, method_not_allowed};
+pub use context::{Context, META, attributes_of, method_not_allowed};
 
 /// A running server.
 pub struct State {
     pub config: Config,
     pub metrics: Metrics,
     pub fairness: Arc<Fairness>,
+    pub lanes: lanes::Lanes,
     pub kubelets: KubeletDialer,
     pub definitions: Definitions,
     pub aggregation: Aggregation,
@@ -49,6 +51,7 @@ impl State {
         Self {
             metrics: Metrics::new(),
             fairness: Arc::default(),
+            lanes: lanes::Lanes::default(),
             kubelets: KubeletDialer::new(config.kubelet_tls.clone()),
             definitions: Definitions::new(Arc::new(Conversion::new(outbound()))),
             aggregation: Aggregation::new(outbound()),

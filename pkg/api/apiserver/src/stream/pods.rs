@@ -40,7 +40,6 @@ pub async fn log(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> 
 }
 
 pub async fn exec(context: &Context<'_>, found: Found<'_>, body: RequestBody, what: &str) -> ApiResult<Response> {
-    require_upgrade(context)?;
     let pod = pod(context, found)?;
     let container = container_of(context, &pod)?;
     let mut query = String::new();
@@ -58,7 +57,6 @@ pub async fn exec(context: &Context<'_>, found: Found<'_>, body: RequestBody, wh
 }
 
 pub async fn port_forward(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
-    require_upgrade(context)?;
     let pod = pod(context, found)?;
     let mut query = String::new();
     for ports in context.query.all("ports") {
@@ -91,6 +89,9 @@ async fn to_kubelet(
     let name = pod.str_at("spec/nodeName");
     if name.is_empty() {
         return Err(ApiError::bad_request(format!("pod {} does not have a host assigned", pod.name())));
+    }
+    if upgrades {
+        require_upgrade(context)?;
     }
     let nodes = apimachinery::GroupResource::new("", "nodes");
     let node = context.registry().read("", "nodes", "", name).ok_or_else(|| ApiError::not_found(&nodes, name))?;

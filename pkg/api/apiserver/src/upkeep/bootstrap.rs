@@ -71,6 +71,10 @@ pub async fn restore(server: &State) -> ApiResult<()> {
     writer.way_to_here(&server.config, &endpoints::at_start(server)).await
 }
 
+pub async fn publish_authorities(server: &State) -> ApiResult<()> {
+    Writer::of(server).client_authorities(&server.config).await
+}
+
 /// Sets the endpoints of the `kubernetes` Service.
 pub async fn write_endpoints(server: &State, addresses: &BTreeSet<String>) -> ApiResult<()> {
     Writer::of(server).endpoints(&server.config, addresses).await
@@ -160,8 +164,8 @@ impl Writer<'_> {
             "apiVersion": "v1", "kind": "ConfigMap",
             "metadata": { "name": "extension-apiserver-authentication", "namespace": "kube-system" },
             "data": {
-                "client-ca-file": authorities.client_ca,
-                "requestheader-client-ca-file": authorities.request_header_ca,
+                "client-ca-file": authorities.clients.roots().to_pem(),
+                "requestheader-client-ca-file": authorities.request_header.to_pem(),
                 "requestheader-allowed-names": r#"["system:auth-proxy"]"#,
                 "requestheader-username-headers": r#"["X-Remote-User"]"#,
                 "requestheader-uid-headers": r#"["X-Remote-Uid"]"#,

@@ -25,6 +25,8 @@ const KEPT: [Kept; 5] = [
 
 /// Watches these objects until shutdown.
 pub fn start(server: &Arc<State>) {
+    let publishing = server.clone();
+    supervise("client-authorities", &server.shutdown, move || publish_authorities(publishing.clone()));
     // There are no endpoints if this server only has a loopback address.
     let reachable = !server.config.advertise_address.is_loopback();
     for kept in KEPT.into_iter().filter(|(_, plural, ..)| reachable || !plural.starts_with("endpoint")) {
@@ -34,6 +36,19 @@ pub fn start(server: &Arc<State>) {
             let server = server.clone();
             async move { keep(&server, kept).await }
         });
+    }
+}
+
+/// Updates the ConfigMap for extension API servers when the authorities are replaced.
+async fn publish_authorities(server: Arc<State>) -> ApiResult<()> {
+    let authorities = &server.config.client_authorities;
+    let (mut clients, mut proxies) = (authorities.clients.roots().changes(), authorities.request_header.changes());
+    loop {
+        bootstrap::publish_authorities(&server).await?;
+        tokio::select! {
+            _ = clients.changed() => {}
+            _ = proxies.changed() => {}
+        }
     }
 }
 

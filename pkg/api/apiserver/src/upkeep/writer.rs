@@ -49,6 +49,7 @@ impl Writer<'_> {
             name: object.name(),
             user: &self.user,
             field_manager: "kube-apiserver",
+            stated: Default::default(),
             dry_run: false,
             admission: &NoAdmission,
             warnings: std::sync::Mutex::default(),

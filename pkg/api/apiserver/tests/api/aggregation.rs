@@ -35,7 +35,7 @@ async fn extension(api: &Api) -> (u16, String) {
     let authority = Authority::generate("ext").unwrap();
     let sans = Sans { hostnames: vec!["ext.default.svc".to_owned()], ips: Vec::new() };
     let identity = pki::Identity::new(&authority.issue_server("ext", &[], &sans).unwrap()).unwrap();
-    let callers = pki::tls::roots([api.pki.request_header_ca().cert()]).unwrap();
+    let callers = pki::tls::roots([api.pki.authority(pki::Ca::RequestHeader).cert()]).unwrap();
     let tls = TlsAcceptor::from(Arc::new(pki::tls::server_config(&identity, callers).unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();

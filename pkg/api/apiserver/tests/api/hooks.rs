@@ -116,6 +116,7 @@ async fn answer(request: Request<Incoming>, state: Arc<State>) -> Result<Respons
         "patch" => json!([{"op": "add", "path": "/data/x", "value": "y"}, {"op": "add", "path": "/nope", "value": 1}]),
         "type" => json!([{"op": "replace", "path": "/data", "value": "y"}]),
         "kind" => json!([{"op": "replace", "path": "/kind", "value": "Foo"}]),
+        "move" => json!([{"op": "replace", "path": "/metadata/namespace", "value": "kube-system"}]),
         "max" => json!([{"op": "replace", "path": "/spec/maxReplicas", "value": 7}]),
         _ => Value::Null,
     };
@@ -146,6 +147,11 @@ fn converted(review: &Value) -> Value {
     for object in objects.as_array_mut().unwrap() {
         object["apiVersion"] = request["desiredAPIVersion"].clone();
         object["spec"]["wanted"] = request["desiredAPIVersion"].clone();
+        // An object can ask for a wrong answer.
+        let fault = object["spec"]["fault"].clone();
+        if let Some(place) = fault["at"].as_str().and_then(|pointer| object.pointer_mut(pointer)) {
+            *place = fault["value"].clone();
+        }
     }
     json!({
         "apiVersion": review["apiVersion"], "kind": review["kind"],

@@ -146,6 +146,18 @@ async fn bodies_are_limited_by_declared_and_actual_size() {
 }
 
 /// Sends the body in small frames, without a content length.
+#[tokio::test]
+async fn a_client_that_reads_only_after_sending_an_oversized_body_gets_413() {
+    let api = Api::start().await;
+    let port = serve(&api, Bounds::default()).await;
+    let mut stream = connect(&api, port, b"http/1.1", true).await;
+    let head = format!("POST {MAPS} HTTP/1.1\r\nhost: x\r\ncontent-length: 20000000\r\n\r\n");
+    stream.write_all(&[head.as_bytes(), &vec![b' '; 20_000_000]].concat()).await.unwrap();
+    stream.flush().await.unwrap();
+    let answer = rest(&mut stream).await;
+    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+}
+
 fn futures_stream(
     body: Full<bytes::Bytes>,
 ) -> impl futures::Stream<Item = Result<http_body::Frame<bytes::Bytes>, std::convert::Infallible>> {

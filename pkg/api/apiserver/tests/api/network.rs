@@ -103,3 +103,19 @@ async fn an_unread_body_leaves_the_connection_usable() {
         assert!(answer.starts_with("HTTP/1.1 404 ") && answer.contains("connection: close\r\n"), "{answer}");
     }
 }
+
+#[tokio::test]
+async fn a_certificate_of_another_authority_gets_401() {
+    use tokio::io::AsyncWriteExt as _;
+    let api = Api::start().await;
+    let port = crate::limits::serve(&api, apiserver::Bounds::default()).await;
+    let stranger = pki::Authority::generate("elsewhere").unwrap().issue_client("admin", &["system:masters"]).unwrap();
+    let mut tls = api.pki.client_config(&stranger).unwrap();
+    tls.alpn_protocols.clear();
+    let tls = TlsConnector::from(Arc::new(tls));
+    let tcp = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let mut stream = tls.connect(ServerName::try_from("localhost").unwrap(), tcp).await.unwrap();
+    stream.write_all(b"GET /api/v1/secrets HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
+    let answer = crate::limits::rest(&mut stream).await;
+    assert!(answer.starts_with("HTTP/1.1 401 "), "{answer}");
+}

@@ -91,3 +91,31 @@ async fn mutating_policies_change_objects() {
          atomic arrays, maps or structs: .spec.containers[0].args"
     );
 }
+
+#[tokio::test]
+async fn a_scale_is_admitted_as_a_scale_and_an_eviction_is_no_deletion() {
+    let api = Api::start().await;
+    for (name, operation, resource, expression) in [
+        ("few", "UPDATE", "deployments/scale", "object.kind == 'Scale' && object.spec.replicas <= 3"),
+        ("frozen", "UPDATE", "deployments", "false"),
+        ("evict-only", "DELETE", "pods", "false"),
+    ] {
+        let rule =
+            json!({ "apiGroups": ["*"], "apiVersions": ["v1"], "operations": [operation], "resources": [resource] });
+        let spec =
+            json!({ "matchConstraints": { "resourceRules": [rule] }, "validations": [{ "expression": expression }] });
+        bind(&api, "ValidatingAdmissionPolicy", name, resource, spec, json!({ "validationActions": ["Deny"] })).await;
+    }
+    let (deployments, pods) = ("/apis/apps/v1/namespaces/default/deployments", "/api/v1/namespaces/default/pods");
+    let pod = json!({ "metadata": { "name": "web", "labels": { "a": "b" } }, "spec": { "containers": [{ "name": "a", "image": "a" }] } });
+    let spec = json!({ "selector": { "matchLabels": { "a": "b" } }, "template": pod });
+    api.post(deployments, &json!({ "metadata": { "name": "web" }, "spec": spec })).await.expect(201);
+    let scale = format!("{deployments}/web/scale");
+    api.merge(&scale, &json!({ "spec": { "replicas": 3 } })).await.expect(200);
+    assert!(api.merge(&scale, &json!({ "spec": { "replicas": 9 } })).await.refused(422).contains("'few'"));
+
+    api.post(pods, &pod).await.expect(201);
+    assert!(api.delete(&format!("{pods}/web")).await.refused(422).contains("'evict-only'"));
+    let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "web" } });
+    api.post(&format!("{pods}/web/eviction"), &eviction).await.expect(201);
+}

@@ -25,7 +25,7 @@ impl Writer {
         let chain = Chain::new(Config {
             reader: Arc::new(AdmissionReader::new(registry.clone())),
             authorizer: Arc::new(Permissions(Arc::new(PrivilegedGroups::default()))),
-            disabled: Vec::new(),
+            settings: Default::default(),
         });
         Self { registry, admission: ChainHook::new(Arc::new(chain)) }
     }
@@ -41,6 +41,7 @@ impl Writer {
             name: "",
             user: &UserInfo::new("bob", []),
             field_manager: "test",
+            stated: Default::default(),
             dry_run: false,
             admission: if unchecked { &NoAdmission } else { &self.admission },
             warnings: Mutex::default(),

@@ -78,6 +78,14 @@ impl apiserver::Joining for FakeHost {
         vec!["the store is full (--store-quota)".to_owned()]
     }
 
+    async fn keys(&self) -> apimachinery::ApiResult<Value> {
+        Ok(serde_json::json!({ "kind": "keys" }))
+    }
+
+    fn rotate(&self, _: &Value) -> apimachinery::ApiResult<()> {
+        Ok(())
+    }
+
     async fn remove(&self, name: &str) -> apimachinery::ApiResult<Value> {
         Ok(serde_json::json!({ "kind": "member", "name": name }))
     }
@@ -188,7 +196,7 @@ impl Api {
             .with("server-token", UserInfo::new("coracle:server", ["system:bootstrappers"]));
         let tokens = Arc::new(BearerToken(vec![Arc::new(tokens)]));
         let kubelet_leaf = pki.client_leaf("kubelet-client", "system:kube-apiserver", &["system:masters"]).unwrap();
-        let verifier = pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()]).unwrap()).unwrap();
+        let verifier = pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()]).unwrap());
         let shutdown = Shutdown::new();
         let authenticator = auth::authn::Anonymous::only_on(
             Union(vec![Arc::new(X509::new(verifier)) as Arc<dyn Authenticator>, tokens.clone()]),
@@ -202,7 +210,8 @@ impl Api {
         ]));
         let kubelet_tls = Arc::new(pki.client_config(&kubelet_leaf).unwrap());
         let outbound = apiserver::Outbound::new(registry.clone(), kubelet_tls.clone(), false);
-        let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()));
+        let admission =
+            Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()).unwrap());
         let config = Config {
             registry,
             authenticator: Arc::new(authenticator),
@@ -210,20 +219,14 @@ impl Api {
             policy,
             node_graph,
             tokens,
-            issuer: Arc::new(Issuer::new(
-                pki.service_account_key().clone(),
-                DEFAULT_ISSUER,
-                &[],
-                Arc::new(SystemClock),
-            )),
+            issuer: Arc::new(Issuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], Arc::new(SystemClock))),
             admission,
             tls: Arc::new(pki.server_config().unwrap()),
             kubelet_tls,
             on_pod_network: false,
-            client_authorities: apiserver::ClientAuthorities {
-                client_ca: pki.client_ca().cert_pem(),
-                request_header_ca: pki.request_header_ca().cert_pem(),
-            },
+            client_authorities: apiserver::ClientAuthorities::of(&pki),
+            auditor: None,
+            jwks_uri: None,
             advertise_address: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
             secure_port: 6443,
             service_address,
@@ -232,7 +235,7 @@ impl Api {
             joining: Some(Arc::new(FakeHost(pki.server_ca().cert_pem()))),
             snapshots: Some(Arc::new(FakeSnapshots)),
         };
-        let front = pki.request_header_ca().issue_client("system:auth-proxy", &[]).unwrap();
+        let front = pki.authority(pki::Ca::RequestHeader).issue_client("system:auth-proxy", &[]).unwrap();
         let server = Server::new(config, shutdown.clone()).fronting(pki::Identity::new(&front).unwrap());
         Self { server, pki, user: masters, shutdown, _dir: dir }
     }

@@ -276,3 +276,26 @@ async fn custom_resources_are_converted() {
         (&json!("hooks.test/v2"), &json!({"a": 1, "wanted": "hooks.test/v2"}))
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_that_change_the_identity_of_an_object_are_not_stored() {
+    let api = Api::start().await;
+    let hooks = Hooks::start(&[b"h2"]).await;
+    api.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &hooks.gadgets()).await.expect(201);
+    wait_for(&api, "gadgets.hooks.test", "Established").await;
+    for (at, value, why) in [
+        ("/apiVersion", json!("hooks.test/v2"), "invalid groupVersion"),
+        ("/kind", json!("Other"), "invalid kind"),
+        ("/metadata/labels/a", json!(5), "invalid metadata"),
+        ("/metadata/namespace", json!("kube-system"), "namespace"),
+    ] {
+        let (metadata, spec) =
+            (json!({"name": "g", "labels": {"a": "b"}}), json!({"fault": {"at": at, "value": value}}));
+        let gadget = json!({"apiVersion": "hooks.test/v2", "kind": "Gadget", "metadata": metadata, "spec": spec});
+        let refusal = api.post("/apis/hooks.test/v2/namespaces/default/gadgets", &gadget).await.refused(500);
+        assert!(refusal.contains(why), "{at}: {refusal}");
+    }
+    configure(&api, "Mutating", vec![hooks.hook("move")]).await;
+    api.post(MAPS, &labelled("move")).await.refused(400);
+    api.get(&format!("{MAPS}/m-move")).await.refused(404);
+}

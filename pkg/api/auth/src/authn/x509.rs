@@ -11,8 +11,7 @@ use pki::{CertificateDer, ClientSubject, ClientVerifier, fingerprint};
 use super::{Authenticator, unauthorized};
 use crate::cache::Bounded;
 
-/// Verifies certificates again although TLS already did: a connection may outlive its certificate, and TLS may accept
-/// authorities that do not vouch for users.
+/// Verifies certificates for each request. TLS has only checked that the client has the key.
 pub struct X509 {
     verifier: ClientVerifier,
     verified: Bounded<Verified>,
@@ -22,6 +21,8 @@ pub struct X509 {
 struct Verified {
     user: Arc<UserInfo>,
     not_after: SystemTime,
+    /// Of the authorities.
+    version: u64,
 }
 
 impl X509 {
@@ -34,11 +35,12 @@ impl Authenticator for X509 {
     fn authenticate(&self, _: &Parts, peer_certs: &[CertificateDer<'_>]) -> Result<Option<Arc<UserInfo>>, ApiError> {
         let Some(leaf) = peer_certs.first() else { return Ok(None) };
         let key = Bounded::<Verified>::key(leaf);
-        let verified = match self.verified.get(&key) {
+        let version = self.verifier.version();
+        let verified = match self.verified.get(&key).filter(|verified| verified.version == version) {
             Some(verified) => verified,
             None => {
                 let subject = self.verifier.verify(peer_certs).map_err(|_| unauthorized())?;
-                let verified = Verified { not_after: subject.not_after, user: user_of(subject, leaf).into() };
+                let verified = Verified { version, not_after: subject.not_after, user: user_of(subject, leaf).into() };
                 self.verified.insert(key, verified.clone());
                 verified
             }
@@ -69,7 +71,7 @@ mod tests {
     fn only_certificates_of_our_authority_identify_users() {
         let ca = pki::Authority::generate("client-ca").unwrap();
         let other = pki::Authority::generate("client-ca").unwrap();
-        let verifier = ClientVerifier::new(pki::tls::roots([ca.cert()]).unwrap()).unwrap();
+        let verifier = ClientVerifier::new(pki::tls::roots([ca.cert()]).unwrap());
         let x509 = X509::new(verifier);
         let parts = http::Request::get("/").body(()).unwrap().into_parts().0;
         let leaf = ca.issue_client("alice", &["dev", "ops"]).unwrap();

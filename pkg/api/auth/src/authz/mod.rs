@@ -1,4 +1,4 @@
-//! Authorization: may this user do this? Authorizers answer from memory, within microseconds.
+//! Authorization: may this user do this? Authorizers answer from memory, within microseconds; only a webhook does not.
 
 mod privileged;
 mod review;
@@ -24,6 +24,14 @@ pub enum Decision {
 impl Decision {
     pub fn is_allowed(&self) -> bool {
         matches!(self, Self::Allow(_))
+    }
+
+    /// Returns the 403 error for clients unless this allows the request.
+    pub fn require(self, attributes: &Attributes<'_>) -> apimachinery::ApiResult<()> {
+        match self {
+            Self::Allow(_) => Ok(()),
+            Self::Deny(reason) | Self::NoOpinion(reason) => Err(attributes.forbidden(&reason)),
+        }
     }
 
     /// No opinion and no reason.
@@ -56,8 +64,5 @@ impl Authorizer for Union {
 
 /// Returns the 403 error for clients unless `authorizer` allows the request.
 pub fn require(authorizer: &dyn Authorizer, attributes: &Attributes<'_>) -> apimachinery::ApiResult<()> {
-    match authorizer.authorize(attributes) {
-        Decision::Allow(_) => Ok(()),
-        Decision::Deny(reason) | Decision::NoOpinion(reason) => Err(attributes.forbidden(&reason)),
-    }
+    authorizer.authorize(attributes).require(attributes)
 }

@@ -12,6 +12,8 @@ pub const CONFIG_PATH: &str = "/v1-coracle/config";
 pub const SERVERS_PATH: &str = "/v1-coracle/servers";
 /// Administrators read the state of the store here.
 pub const STORE_PATH: &str = "/v1-coracle/store";
+/// The state of certificates and keys, and their replacement.
+pub const KEYS_PATH: &str = "/v1-coracle/keys";
 /// Anyone may read the certificates of the servers' authority here. Joining machines verify them with the hash in their
 /// token.
 pub const AUTHORITY_PATH: &str = "/cacerts";
@@ -46,7 +48,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
     role(
         "coracle:network-policy",
         &[
-            ("list,watch", "", "namespaces,pods", ""),
+            ("list,watch", "", "namespaces,nodes,pods", ""),
             ("list,watch", "networking.k8s.io", "networkpolicies", ""),
             ("list,watch", "apiextensions.k8s.io", "customresourcedefinitions", ""),
             ("list,watch", "policy.networking.k8s.io", "clusternetworkpolicies", ""),
@@ -64,6 +66,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
             ("create,list,watch", GATEWAY_API, "gatewayclasses", ""),
             ("list,watch", GATEWAY_API, "gateways,grpcroutes,httproutes,referencegrants", ""),
             ("patch", GATEWAY_API, "gatewayclasses/status,gateways/status,grpcroutes/status,httproutes/status", ""),
+            EVENTS,
         ],
     ),
     role(

@@ -23,7 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 #[async_trait]
 pub trait Documents: Send + Sync {
     /// Returns the document at an `https` URL, or the reason for a failure. `authorities` (PEM) verify the server; if
-    /// empty, this machine's trusted authorities do. Implementations must limit the length and not follow redirects.
+    /// empty, this machine's trusted authorities do. Implementations must limit the length and follow
+    /// redirects only to `https`.
     async fn get(&self, url: &str, authorities: &str) -> Result<Vec<u8>, FetchError>;
 }
 
@@ -74,6 +75,8 @@ impl Source {
         // Set before the answer arrives, so that clients that give up do not cause more requests.
         *asked = Some(Instant::now());
         let fetched = timeout(PATIENCE, self.fetch(issuer)).await;
+        // Requests that have waited for this attempt share its outcome.
+        *asked = Some(Instant::now());
         let keys = fetched.map_err(|_| format!("no answer within {} seconds", PATIENCE.as_secs()))??;
         let mut known = self.known.write();
         let is_new = *known.keys != keys;

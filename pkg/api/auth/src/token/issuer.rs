@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use component_base::clock::Clock;
-use pki::KeyPair;
+use pki::ServiceKeys;
 
 use super::claims::{Binding, Claims, LEGACY_ISSUER, LegacyClaims, ObjectRef, Private, service_account_user};
 use super::jwt::{self, VerifyingKey};
@@ -36,23 +36,42 @@ pub struct IssuedToken {
     pub id: String,
 }
 
-/// Signs with one key under one issuer name.
+/// Signs with the current key under one issuer name.
 #[derive(Clone)]
 pub struct Issuer {
-    key: KeyPair,
-    key_id: String,
+    keys: ServiceKeys,
     issuer: String,
+    /// Names under which it has signed before.
+    earlier: Vec<String>,
     audiences: Vec<String>,
     clock: Arc<dyn Clock>,
 }
 
 impl Issuer {
     /// `audiences` are those of the API server; by convention only the issuer.
-    pub fn new(key: KeyPair, issuer: &str, audiences: &[&str], clock: Arc<dyn Clock>) -> Self {
-        let key_id = jwt::key_id(key.spki());
+    pub fn new(keys: impl Into<ServiceKeys>, issuer: &str, audiences: &[&str], clock: Arc<dyn Clock>) -> Self {
         let audiences = if audiences.is_empty() { &[issuer] } else { audiences };
         let audiences = audiences.iter().map(|a| (*a).to_owned()).collect();
-        Self { key, key_id, issuer: issuer.to_owned(), audiences, clock }
+        Self { keys: keys.into(), issuer: issuer.to_owned(), earlier: Vec::new(), audiences, clock }
+    }
+
+    /// Tokens with these issuers are valid too.
+    #[must_use]
+    pub fn also_known_as(self, earlier: &[String]) -> Self {
+        Self { earlier: earlier.to_vec(), ..self }
+    }
+
+    pub(super) fn is_named(&self, name: &str) -> bool {
+        name == self.issuer || self.earlier.iter().any(|earlier| earlier == name)
+    }
+
+    pub(super) fn keys(&self) -> &ServiceKeys {
+        &self.keys
+    }
+
+    fn signed(&self, claims: &impl serde::Serialize) -> Result<String, pki::Error> {
+        let key = &self.keys.current().0;
+        jwt::sign(key, &jwt::key_id(key.spki()), claims)
     }
 
     pub fn name(&self) -> &str {
@@ -64,9 +83,10 @@ impl Issuer {
         &self.audiences
     }
 
-    /// The public key, for verification.
-    pub fn verifying_key(&self) -> VerifyingKey {
-        VerifyingKey::of(&self.key)
+    /// The public keys whose tokens are valid.
+    pub fn verifying_keys(&self) -> Vec<VerifyingKey> {
+        let (signing, others) = &*self.keys.current();
+        std::iter::once(signing).chain(others).map(VerifyingKey::of).collect()
     }
 
     pub fn sign(&self, spec: &TokenSpec) -> Result<IssuedToken, pki::Error> {
@@ -101,7 +121,7 @@ impl Issuer {
             nbf: now,
             sub: service_account_user(&spec.namespace, &spec.service_account.name),
         };
-        let token = jwt::sign(&self.key, &self.key_id, &claims)?;
+        let token = self.signed(&claims)?;
         Ok(IssuedToken { token, expiration, audiences, id })
     }
 
@@ -121,6 +141,6 @@ impl Issuer {
             service_account_uid: service_account.uid.clone(),
             sub: service_account_user(namespace, &service_account.name),
         };
-        jwt::sign(&self.key, &self.key_id, &claims)
+        self.signed(&claims)
     }
 }

@@ -13,7 +13,7 @@ pub use claims::{Binding, Claims, ObjectRef};
 pub use discovery::{jwks, openid_configuration};
 pub use issuer::{IssuedToken, Issuer, TokenSpec};
 pub use jwt::VerifyingKey;
-pub use request::token_request;
+pub use request::{DEFAULT_EXPIRATION_SECONDS, token_request};
 pub use verifier::{BoundObject, INVALID_SINCE, LAST_USED, Lister, Verifier};
 
 /// The issuer of a cluster with the domain `cluster.local`, and its only audience by default.

@@ -8,18 +8,18 @@ use serde_json::{Value, json};
 use super::claims::{Binding, ObjectRef};
 use super::issuer::{Issuer, TokenSpec};
 
-const DEFAULT_EXPIRATION_SECONDS: i64 = 60 * 60;
+pub const DEFAULT_EXPIRATION_SECONDS: i64 = 60 * 60;
 const EXPIRATION_SECONDS_MIN: i64 = 10 * 60;
 const EXPIRATION_SECONDS_MAX: i64 = 1 << 32;
 
 /// Issues a token for `account` and returns `request` with defaults, `status.token` and `status.expirationTimestamp`.
-/// `get` reads the object that the token is bound to: (resource, namespace, name).
+/// The second result is the token's ID. `get` reads the object that the token is bound to: (resource, namespace, name).
 pub fn token_request(
     issuer: &Issuer,
     account: &Value,
     mut request: Value,
     get: impl Fn(&GroupResource, &str, &str) -> Option<Value>,
-) -> ApiResult<Value> {
+) -> ApiResult<(Value, String)> {
     check_metadata(account, &request)?;
     let audiences: Vec<String> =
         request.array_at("spec/audiences").iter().filter_map(|a| a.as_str().map(str::to_owned)).collect();
@@ -44,7 +44,7 @@ pub fn token_request(
     request["spec"]["expirationSeconds"] = seconds.into();
     let expiration = rfc3339(issued.expiration);
     request["status"] = json!({ "token": issued.token, "expirationTimestamp": expiration });
-    Ok(request)
+    Ok((request, issued.id))
 }
 
 fn rfc3339(seconds: i64) -> String {
@@ -162,6 +162,7 @@ mod tests {
             ("pods", "other") => Some(json!({"metadata": {"uid": "x"}, "spec": {"serviceAccountName": "b"}})),
             _ => None,
         })
+        .map(|(answer, _)| answer)
     }
 
     #[test]

@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 
 use super::claims::{Claims, LEGACY_ISSUER, LegacyClaims, ObjectRef, user_info};
 use super::issuer::Issuer;
-use super::jwt::{Unverified, VerifyingKey};
+use super::jwt::Unverified;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
 use crate::cache::Bounded;
 
@@ -45,6 +45,9 @@ pub trait Lister: Send + Sync {
     fn note_use(&self, namespace: &str, secret: &str, day: String);
 }
 
+/// The keys that were valid when a signature was checked.
+type Keys = Arc<(pki::KeyPair, Vec<pki::KeyPair>)>;
+
 #[derive(Clone)]
 enum Proven {
     /// With the user that the claims describe.
@@ -55,24 +58,19 @@ enum Proven {
 /// Authenticates ServiceAccount tokens. A verified signature is cached (bounded, by digest); times and bound objects
 /// are checked every time.
 pub struct Verifier {
-    keys: Vec<VerifyingKey>,
-    issuer: String,
+    issuer: Issuer,
     audiences: Vec<String>,
     lister: Arc<dyn Lister>,
     clock: Arc<dyn Clock>,
-    proven: Bounded<Proven>,
+    proven: Bounded<(Proven, Keys)>,
     /// Secrets with the day of use that is written already, or is being written.
     noted: Bounded<()>,
 }
 
 impl Verifier {
-    /// Accepts tokens signed by `issuer` or with one of `more_keys`, the public halves of retired keys.
-    pub fn new(issuer: &Issuer, more_keys: Vec<VerifyingKey>, lister: Arc<dyn Lister>, clock: Arc<dyn Clock>) -> Self {
-        let mut keys = vec![issuer.verifying_key()];
-        keys.extend(more_keys);
+    pub fn new(issuer: &Issuer, lister: Arc<dyn Lister>, clock: Arc<dyn Clock>) -> Self {
         Self {
-            keys,
-            issuer: issuer.name().to_owned(),
+            issuer: issuer.clone(),
             audiences: issuer.audiences().to_vec(),
             lister,
             clock,
@@ -84,7 +82,8 @@ impl Verifier {
     /// Returns the claims after verifying signature and form; `Ok(None)` for a token of another issuer.
     fn prove(&self, token: &str) -> Result<Option<Proven>, String> {
         let key = Bounded::<Proven>::key(token.as_bytes());
-        if let Some(proven) = self.proven.get(&key) {
+        let keys = self.issuer.keys().current();
+        if let Some((proven, _)) = self.proven.get(&key).filter(|(_, then)| Arc::ptr_eq(then, &keys)) {
             return Ok(Some(proven));
         }
         #[derive(serde::Deserialize)]
@@ -94,10 +93,10 @@ impl Verifier {
         let Some(unverified) = Unverified::parse(token) else { return Ok(None) };
         let Some(Issued { iss }) = unverified.claims() else { return Ok(None) };
         let legacy = iss == LEGACY_ISSUER;
-        if !legacy && iss != self.issuer {
+        if !legacy && !self.issuer.is_named(&iss) {
             return Ok(None);
         }
-        if !unverified.is_signed_by(&self.keys) {
+        if !unverified.is_signed_by(&self.issuer.verifying_keys()) {
             return Err("invalid signature".to_owned());
         }
         let proven = if legacy {
@@ -109,7 +108,7 @@ impl Verifier {
             })
         };
         let proven = proven.ok_or("Token is invalid: claims are missing or malformed")?;
-        self.proven.insert(key, proven.clone());
+        self.proven.insert(key, (proven.clone(), keys));
         Ok(Some(proven))
     }
 

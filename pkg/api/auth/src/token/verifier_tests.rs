@@ -76,7 +76,7 @@ fn bench() -> Bench {
     let world = Arc::new(World::default());
     let key = KeyPair::generate().unwrap();
     let issuer = Issuer::new(key.clone(), DEFAULT_ISSUER, &[], clock.clone());
-    let verifier = Verifier::new(&issuer, Vec::new(), world.clone(), clock.clone());
+    let verifier = Verifier::new(&issuer, world.clone(), clock.clone());
     Bench { clock, world, key, issuer, verifier }
 }
 
@@ -119,7 +119,7 @@ fn claims_have_upstreams_shape() {
     let parts: Vec<&str> = token.split('.').collect();
     let json = |part: &str| -> Value { serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).unwrap()).unwrap() };
     assert_eq!(json(parts[0])["alg"], "ES256");
-    assert_eq!(json(parts[0])["kid"], b.issuer.verifying_key().id.as_str());
+    assert_eq!(json(parts[0])["kid"], b.issuer.verifying_keys().remove(0).id.as_str());
     let mut claims = json(parts[1]);
     claims.as_object_mut().unwrap().remove("jti").unwrap();
     let year = 365 * 24 * 3600;
@@ -140,7 +140,7 @@ fn claims_have_upstreams_shape() {
 #[test]
 fn bad_tokens_are_refused() {
     let b = bench();
-    let sign = |claims: &Value| jwt::sign(&b.key, &b.issuer.verifying_key().id, claims).unwrap();
+    let sign = |claims: &Value| jwt::sign(&b.key, &b.issuer.verifying_keys().remove(0).id, claims).unwrap();
     let good = json!({
         "aud": [DEFAULT_ISSUER], "iss": DEFAULT_ISSUER, "sub": "system:serviceaccount:ns:sa",
         "iat": NOW, "nbf": NOW, "exp": NOW + 600,
@@ -158,7 +158,7 @@ fn bad_tokens_are_refused() {
     let payload = token.split('.').nth(1).unwrap();
     let signature = token.split('.').nth(2).unwrap();
     let header = |json: &str| URL_SAFE_NO_PAD.encode(json);
-    let kid = b.issuer.verifying_key().id;
+    let kid = b.issuer.verifying_keys().remove(0).id;
     let cases = [
         ("another audience", with("aud", json!(["elsewhere"])), "token audiences"),
         ("expired", with("exp", json!(NOW - 61)), "token has expired"),
@@ -275,9 +275,10 @@ fn retired_keys_still_verify() {
     let b = bench();
     let token = b.issuer.sign(&spec(None, 600)).unwrap().token;
     let successor = Issuer::new(KeyPair::generate().unwrap(), DEFAULT_ISSUER, &[], b.clock.clone());
-    let alone = Verifier::new(&successor, Vec::new(), b.world.clone(), b.clock.clone());
+    let alone = Verifier::new(&successor, b.world.clone(), b.clock.clone());
     assert!(alone.authenticate_token(&token, &[]).is_err());
-    let both = Verifier::new(&successor, vec![b.issuer.verifying_key()], b.world.clone(), b.clock.clone());
+    successor.keys().replace(KeyPair::generate().unwrap(), vec![b.issuer.keys().current().0.clone()]);
+    let both = Verifier::new(&successor, b.world.clone(), b.clock.clone());
     assert!(both.authenticate_token(&token, &[]).is_ok());
 }
 
@@ -286,10 +287,10 @@ fn rsa_keys_work_as_well() {
     let clock = Arc::new(At(AtomicU64::new(NOW)));
     let key = KeyPair::from_pem(include_bytes!("../../../../base/pki/testdata/rsa-pkcs1.key")).unwrap();
     let issuer = Issuer::new(key, DEFAULT_ISSUER, &[], clock.clone());
-    let verifier = Verifier::new(&issuer, Vec::new(), Arc::new(World::default()), clock);
+    let verifier = Verifier::new(&issuer, Arc::new(World::default()), clock);
     let token = issuer.sign(&spec(None, 600)).unwrap().token;
     assert!(verifier.authenticate_token(&token, &[]).unwrap().is_some());
     let (message, _) = token.rsplit_once('.').unwrap();
     assert!(verifier.authenticate_token(&format!("{message}.AAAA"), &[]).is_err());
-    assert_eq!(super::super::jwks(&[issuer.verifying_key()])["keys"][0]["e"], "AQAB");
+    assert_eq!(super::super::jwks(&[issuer.verifying_keys().remove(0)])["keys"][0]["e"], "AQAB");
 }

@@ -159,6 +159,7 @@ impl Registry {
             name: "",
             user: &UserInfo::new("system:apiserver", ["system:masters"]),
             field_manager: crate::managed::SERVER,
+            stated: Default::default(),
             dry_run: false,
             admission: &NoAdmission,
             warnings: std::sync::Mutex::default(),

@@ -32,6 +32,7 @@ impl Writer {
             name: "x",
             user: &self.user,
             field_manager: "test",
+            stated: Default::default(),
             dry_run: false,
             admission: &NoAdmission,
             warnings: std::sync::Mutex::default(),

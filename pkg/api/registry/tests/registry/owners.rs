@@ -44,6 +44,7 @@ async fn owned(spoils: bool) -> (Value, Value, Vec<String>) {
         name: "m",
         user: &user,
         field_manager: "test",
+        stated: Default::default(),
         dry_run: false,
         admission: &meddler,
         warnings: std::sync::Mutex::default(),

@@ -58,6 +58,7 @@ impl World {
             name,
             user: &self.user,
             field_manager: "test",
+            stated: Default::default(),
             dry_run: false,
             admission: &NoAdmission,
             warnings: std::sync::Mutex::default(),

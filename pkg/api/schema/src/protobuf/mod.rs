@@ -48,6 +48,8 @@ pub enum ProtobufError {
     Utf8,
     #[error("proto: exceeded the maximum nesting")]
     Depth,
+    #[error(transparent)]
+    TooLarge(apimachinery::size::TooLarge),
     #[error("embedded JSON cannot be read")]
     Json,
     #[error("no kind {0:?} is registered for protobuf")]

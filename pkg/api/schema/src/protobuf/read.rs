@@ -1,6 +1,9 @@
 //! Converts messages to trees. Unknown field numbers are skipped, as protobuf requires; the result is then brought into
 //! canonical form by [`conform`](fn@crate::conform), like every other body.
 
+use std::cell::Cell;
+
+use apimachinery::size::{self, Allowance};
 use apimachinery::time;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,21 +15,43 @@ use super::{DEPTH_MAX, ProtobufError, Result};
 use crate::conform::number;
 use crate::table::{Base, Container, Field, Type};
 
+/// How deep a message lies, and how much the whole tree may still grow.
+#[derive(Clone, Copy)]
+struct Level<'a> {
+    number: usize,
+    allowance: &'a Cell<Allowance>,
+}
+
+impl Level<'_> {
+    fn below(self) -> Self {
+        Self { number: self.number + 1, ..self }
+    }
+
+    fn spend(self, weight: usize) -> Result<()> {
+        let mut allowance = self.allowance.get();
+        allowance.spend(weight).map_err(ProtobufError::TooLarge)?;
+        self.allowance.set(allowance);
+        Ok(())
+    }
+}
+
 /// Reads the message of a type.
 pub fn object(type_: Type, bytes: &[u8]) -> Result<Map<String, Value>> {
     let mut object = Map::new();
-    message(type_, &[], bytes, &mut object, 0)?;
+    message(type_, &[], bytes, &mut object, Level { number: 0, allowance: &Cell::default() })?;
     Ok(object)
 }
 
 /// Reads the fields of a message into `object`. `prefix` contains the numbers of the enclosing messages that JSON
 /// inlines.
-fn message(type_: Type, prefix: &[u8], bytes: &[u8], object: &mut Map<String, Value>, depth: usize) -> Result<()> {
-    if depth > DEPTH_MAX {
+fn message(type_: Type, prefix: &[u8], bytes: &[u8], object: &mut Map<String, Value>, depth: Level<'_>) -> Result<()> {
+    if depth.number > DEPTH_MAX {
         return Err(ProtobufError::Depth);
     }
+    depth.spend(size::MAP)?;
     for part in Parts(bytes) {
         let (number, wire) = part?;
+        depth.spend(size::VALUE)?;
         if number == 0 {
             return Err(ProtobufError::IllegalTag(type_.short_name(), number, wire.number()));
         }
@@ -35,14 +60,14 @@ fn message(type_: Type, prefix: &[u8], bytes: &[u8], object: &mut Map<String, Va
         let Some(found) = type_.fields().find(here) else { continue };
         match (&found.wire()[prefix.len()..], wire) {
             ([_], wire) => set(found, wire, object, depth)?,
-            (_, Wire::Bytes(inner)) => message(type_, &found.wire()[..=prefix.len()], inner, object, depth + 1)?,
+            (_, Wire::Bytes(inner)) => message(type_, &found.wire()[..=prefix.len()], inner, object, depth.below())?,
             _ => {}
         }
     }
     Ok(())
 }
 
-fn set(field: Field, wire: Wire<'_>, object: &mut Map<String, Value>, depth: usize) -> Result<()> {
+fn set(field: Field, wire: Wire<'_>, object: &mut Map<String, Value>, depth: Level<'_>) -> Result<()> {
     let name = field.name();
     match field.container() {
         Container::One => {
@@ -80,30 +105,31 @@ fn list_of<'a>(object: &'a mut Map<String, Value>, name: &str) -> &'a mut Vec<Va
 }
 
 /// A single item, or several packed numbers.
-fn items(field: Field, wire: Wire<'_>, depth: usize) -> Result<Vec<Value>> {
+fn items(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Vec<Value>> {
     let numeric = matches!(field.base(), Base::Int32 | Base::Int64 | Base::Bool);
     let (Wire::Bytes(bytes), true) = (wire, numeric) else { return Ok(vec![value(field, wire, depth)?]) };
     let mut parts = Parts(bytes);
     let mut values = Vec::new();
     while !parts.0.is_empty() {
+        depth.spend(size::VALUE)?;
         values.push(value(field, Wire::Varint(parts.varint()?), depth)?);
     }
     Ok(values)
 }
 
 /// The list inside an entry: a message whose field 1 is repeated.
-fn inner_list(field: Field, wire: Wire<'_>, depth: usize) -> Result<Value> {
+fn inner_list(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
     let Wire::Bytes(bytes) = wire else { return Err(wrong(field, wire)) };
     let mut items = Vec::new();
     for part in Parts(bytes) {
         if let (1, wire) = part? {
-            items.push(value(field, wire, depth + 1)?);
+            items.push(value(field, wire, depth.below())?);
         }
     }
     Ok(Value::Array(items))
 }
 
-fn entry_of(field: Field, entry: &[u8], depth: usize) -> Result<(String, Value)> {
+fn entry_of(field: Field, entry: &[u8], depth: Level<'_>) -> Result<(String, Value)> {
     let (mut key, mut found) = (String::new(), None);
     for part in Parts(entry) {
         match part? {
@@ -135,7 +161,7 @@ fn wrong(field: Field, wire: Wire<'_>) -> ProtobufError {
     ProtobufError::WrongWireType { wire_type: wire.number(), field: field.name() }
 }
 
-fn value(field: Field, wire: Wire<'_>, depth: usize) -> Result<Value> {
+fn value(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
     Ok(match (field.base(), wire) {
         (Base::Bool, Wire::Varint(number)) => Value::Bool(number != 0),
         // Negative numbers are sign-extended to 64 bits on the wire.
@@ -149,7 +175,7 @@ fn value(field: Field, wire: Wire<'_>, depth: usize) -> Result<Value> {
         (Base::IntOrString, Wire::Bytes(bytes)) => int_or_string(bytes)?,
         (Base::Any, Wire::Bytes(bytes)) => embedded(field_one(bytes)?)?,
         (Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings, Wire::Bytes(bytes)) => {
-            alternative(field, bytes, depth + 1)?
+            alternative(field, bytes, depth.below())?
         }
         (Base::Struct, Wire::Bytes(bytes)) => match field.target() {
             Some(type_) => nested(type_, bytes, depth)?,
@@ -214,7 +240,7 @@ fn embedded(text: &[u8]) -> Result<Value> {
 }
 
 /// A JSON schema, or the field's alternative to one.
-fn alternative(field: Field, bytes: &[u8], depth: usize) -> Result<Value> {
+fn alternative(field: Field, bytes: &[u8], depth: Level<'_>) -> Result<Value> {
     let Some(type_) = field.schema_alternative() else { return Ok(Value::Null) };
     let (mut schema, mut rest, mut allowed) = (None, Vec::new(), false);
     let schema_at = if field.base() == Base::SchemaOrBool { 2 } else { 1 };
@@ -235,8 +261,8 @@ fn alternative(field: Field, bytes: &[u8], depth: usize) -> Result<Value> {
     })
 }
 
-fn nested(type_: Type, bytes: &[u8], depth: usize) -> Result<Value> {
+fn nested(type_: Type, bytes: &[u8], depth: Level<'_>) -> Result<Value> {
     let mut object = Map::new();
-    message(type_, &[], bytes, &mut object, depth + 1)?;
+    message(type_, &[], bytes, &mut object, depth.below())?;
     Ok(Value::Object(object))
 }

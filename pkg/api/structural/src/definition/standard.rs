@@ -3,6 +3,7 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::tree::Tree;
+use apimachinery::validation::repeats;
 use serde_json::Value;
 
 use super::expressions::Rules;
@@ -215,7 +216,13 @@ fn map_list(errors: &mut ErrorList, at: &Path, schema: &Value) {
         errors.push(Error::invalid(&items_at.child("type"), items.text("type"), why));
         return;
     }
+    let is_repeated = repeats(keys.iter());
+    let before = errors.len();
     for (i, key) in keys.iter().enumerate() {
+        // Each error has a copy of all keys.
+        if (errors.len() - before) * keys.len() > 10_000 {
+            return;
+        }
         let property = items.field("properties").field(key);
         if property.is_null() {
             let why = "entries must all be names of item properties";
@@ -225,7 +232,7 @@ fn map_list(errors: &mut ErrorList, at: &Path, schema: &Value) {
             let why = "must be a scalar type if parent array's x-kubernetes-list-type is map";
             errors.push(Error::invalid(&path, items.text("type"), why));
         }
-        if keys[..i].contains(key) {
+        if is_repeated[i] {
             let why = "must not contain duplicate entries";
             errors.push(Error::invalid(&at.child(MAP_KEYS), schema.field(MAP_KEYS).clone(), why));
         }

@@ -177,6 +177,9 @@ fn too_large<T: PartialOrd>(number: T, max: T, exclusive: bool, shown: impl Fn(T
     }
 }
 
+/// How many values of an enumeration an error names.
+const NAMED_MAX: usize = 1_000;
+
 /// Whether the value equals this one of an enumeration. Upstream converts it to the type of the listed value first, so `1.5`
 /// equals `1`. Null equals none.
 fn is_one(known: &Value, value: &Value) -> bool {
@@ -193,7 +196,7 @@ pub(super) fn check_enum(outcome: &mut Outcome, node: &Node, place: &ValuePath<'
     let known = node.limit(|limit| if let Limit::Enum(known) = limit { Some(known) } else { None });
     let Some(known) = known.filter(|known| !known.iter().any(|known| is_one(known, value))) else { return };
     let text = |known: &Value| known.as_str().map_or_else(|| known.to_string(), str::to_owned);
-    let known: Vec<String> = known.iter().map(text).collect();
+    let known: Vec<String> = known.iter().take(NAMED_MAX).map(text).collect();
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
     outcome.push(Error::not_supported(&place.named_path(), value.clone(), &known));
 }

@@ -142,9 +142,18 @@ pub struct Managers(pub Vec<Entry>);
 impl Managers {
     /// Reads `metadata.managedFields`. If a manager has two entries, the later one counts.
     pub fn decode(list: Option<&Value>) -> Result<Self, EntryError> {
-        let mut managers = Self::default();
+        let (mut managers, mut places) = (Self::default(), std::collections::BTreeMap::new());
         for (i, value) in list.and_then(Value::as_array).into_iter().flatten().enumerate() {
-            managers.put(Entry::decode(i, value)?);
+            let entry = Entry::decode(i, value)?;
+            let text = |name| value.get(name).and_then(Value::as_str).unwrap_or_default();
+            let version = if entry.is_applier() { "" } else { text("apiVersion") };
+            let place = *places
+                .entry((entry.operation, text("manager"), text("subresource"), version))
+                .or_insert(managers.0.len());
+            match managers.0.get_mut(place) {
+                Some(earlier) => *earlier = entry,
+                None => managers.0.push(entry),
+            }
         }
         Ok(managers)
     }

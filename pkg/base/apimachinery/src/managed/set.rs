@@ -263,8 +263,12 @@ impl FieldSet {
 
 /// What a set contains for `element`; `rest` are the nodes from there on. Elements must be requested in order.
 fn twin<'s>(rest: &mut &'s [Node], element: &PathElement) -> Option<&'s Spot> {
-    while rest.first().is_some_and(|first| first.element < *element) {
-        *rest = &rest[1..];
+    // Steps that double make this as quick for a small set against a large one as for two similar ones.
+    let mut reach = 1;
+    while rest.get(reach - 1).is_some_and(|node| node.element < *element) {
+        *rest = &rest[reach..];
+        reach *= 2;
     }
+    *rest = &rest[rest[..rest.len().min(reach - 1)].partition_point(|node| node.element < *element)..];
     rest.first().filter(|first| first.element == *element).map(|first| &first.spot)
 }

@@ -10,9 +10,11 @@ mod strategic_order;
 mod strategic_tests;
 
 use json_patch::PatchOperation;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use crate::decode::DEPTH_MAX;
+use crate::decode::{ContentType, decode};
+use crate::size::{Allowance, DEPTH_MAX, weight};
 use crate::status::{ApiError, ApiResult, Details};
 
 pub use schema::{
@@ -63,7 +65,12 @@ impl JsonPatch {
     pub fn parse(patch: &[u8]) -> ApiResult<Self> {
         let refused = |e: serde_json::Error| ApiError::bad_request(format!("error decoding patch: {e}"));
         // Parsed through a tree, so that the last of several equal members counts, as it does upstream.
-        let tree: Value = serde_json::from_slice(patch).map_err(refused)?;
+        let tree =
+            decode(patch, ContentType::Json).map_err(|error| match serde_json::from_slice::<IgnoredAny>(patch) {
+                Ok(_) => error,
+                Err(syntax) => refused(syntax),
+            });
+        let tree = tree?.object;
         let patch: json_patch::Patch = serde_json::from_value(tree).map_err(refused)?;
         if patch.len() > JSON_PATCH_OPERATIONS_MAX {
             let given = patch.len();
@@ -79,19 +86,9 @@ impl JsonPatch {
     /// are limited, because a patch can repeat them.
     pub fn apply(&self, object: &mut Value) -> ApiResult<()> {
         let mut patched = object.clone();
-        let mut copied = 0;
+        let mut growth = Growth::default();
         for operation in &self.0.0 {
-            let (from, path, copies) = match operation {
-                PatchOperation::Copy(copy) => (Some(&copy.from), operation.path(), true),
-                PatchOperation::Move(moved) => (Some(&moved.from), operation.path(), false),
-                _ => (None, operation.path(), false),
-            };
-            let taken = from.and_then(|from| patched.pointer(from.as_str()));
-            copied += taken.filter(|_| copies).map_or(0, size);
-            let deep = path.tokens().count() + taken.map_or(0, |value| depth(value, DEPTH_MAX)) > DEPTH_MAX;
-            if deep || copied > JSON_PATCH_COPIED_MAX {
-                return Err(unprocessable());
-            }
+            growth.note(operation, &patched)?;
             if is_missing(operation, &patched) {
                 continue;
             }
@@ -102,6 +99,34 @@ impl JsonPatch {
         }
         *object = patched;
         Ok(())
+    }
+}
+
+/// What the operations of a patch have added so far.
+#[derive(Default)]
+struct Growth {
+    copied: usize,
+    /// The weight of copies, and of values that moved to a deeper place: both have to be walked.
+    allowance: Allowance,
+}
+
+impl Growth {
+    /// Refuses an operation that makes `object` too large or too deep.
+    fn note(&mut self, operation: &PatchOperation, object: &Value) -> ApiResult<()> {
+        let levels = operation.path().count();
+        let added = match operation {
+            PatchOperation::Add(add) => Some(&add.value),
+            PatchOperation::Replace(replace) => Some(&replace.value),
+            PatchOperation::Copy(copy) => object.pointer(copy.from.as_str()),
+            PatchOperation::Move(moved) if levels > moved.from.count() => object.pointer(moved.from.as_str()),
+            _ => None,
+        };
+        let Some(added) = added else { return Ok(()) };
+        if matches!(operation, PatchOperation::Copy(_)) {
+            self.copied += size(added);
+        }
+        let is_heavy = self.allowance.spend(weight(added)).is_err() || self.copied > JSON_PATCH_COPIED_MAX;
+        if is_heavy || levels + depth(added, DEPTH_MAX) > DEPTH_MAX { Err(unprocessable()) } else { Ok(()) }
     }
 }
 
@@ -258,5 +283,14 @@ mod tests {
             assert_eq!(patched, expected, "{patch}");
         }
         assert_eq!(merge_patch(&mut json!({}), &json!([])).unwrap_err().code(), 400);
+    }
+
+    #[test]
+    fn a_deep_value_at_a_deep_path_is_refused() {
+        let tree = (0..70).fold(json!(1), |inner, _| json!({ "a": inner }));
+        for op in ["add", "replace"] {
+            let patch = json!([{ "op": op, "path": "/a".repeat(70), "value": tree }]).to_string();
+            assert_eq!(json_patch(&mut tree.clone(), patch.as_bytes()).unwrap_err().code(), 422);
+        }
     }
 }

@@ -3,6 +3,8 @@
 //! Directives: `$patch: replace|delete|merge`, `$setElementOrder/<list>`, `$deleteFromPrimitiveList/<list>`,
 //! `$retainKeys`.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Map, Value};
 
 use super::schema::{MergeField, MergeSchema, TypeId, ValueType};
@@ -112,6 +114,7 @@ impl Merger<'_> {
     fn merge_entry(&self, original: &mut Map<String, Value>, key: String, value: Value, scope: Scope) -> ApiResult<()> {
         if let Some(list) = key.strip_prefix(DELETE_FROM_LIST) {
             if let (Some(Value::Array(items)), Value::Array(gone)) = (original.get_mut(list), &value) {
+                let gone: HashSet<&Value> = gone.iter().collect();
                 items.retain(|item| !gone.contains(item));
             }
             return Ok(());
@@ -174,14 +177,12 @@ impl Merger<'_> {
         field: &MergeField<'_>,
     ) -> ApiResult<Vec<Value>> {
         let (key, mut replace, mut plain) = (field.merge_key, false, Vec::with_capacity(patch.len()));
+        let mut deleted = HashSet::new();
         for item in patch {
             match item.get(DIRECTIVE).map(|d| d.as_str().unwrap_or_default().to_owned()).as_deref() {
                 None => plain.push(item),
                 Some("replace") => replace = true,
-                Some("delete") => {
-                    let value = merge_value(&item, key)?;
-                    original.retain(|old| old.get(key) != Some(value));
-                }
+                Some("delete") => drop(deleted.insert(merge_value(&item, key)?.clone())),
                 Some("merge") => return Err(failed("merging lists cannot yet be specified in the patch")),
                 Some(_) => return Err(item.as_object().map_or_else(super::unprocessable, bad_directive)),
             }
@@ -189,9 +190,12 @@ impl Merger<'_> {
         if replace {
             return Ok(plain.into_iter().filter_map(clean).collect());
         }
+        original.retain(|old| old.get(key).is_none_or(|value| !deleted.contains(value)));
+        let known = original.iter().enumerate().rev().filter_map(|(at, old)| Some((old.get(key)?.clone(), at)));
+        let mut first: HashMap<Value, usize> = known.collect();
         for item in plain {
-            let value = merge_value(&item, key)?;
-            match original.iter_mut().find(|old| old.get(key) == Some(value)) {
+            let at = *first.entry(merge_value(&item, key)?.clone()).or_insert(original.len());
+            match original.get_mut(at) {
                 Some(slot) => {
                     if let (Value::Object(old), Value::Object(new)) = (slot.take(), item) {
                         *slot = Value::Object(self.merge_map(old, new, field.value.into())?);
@@ -271,7 +275,8 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
         Some(Value::Array(keep)) => keep,
         Some(_) => return Err(invalid()),
     };
-    let kept = |key: &str| keep.iter().any(|k| k.as_str() == Some(key));
+    let keep: HashSet<&str> = keep.iter().filter_map(Value::as_str).collect();
+    let kept = |key: &str| keep.contains(key);
     let directive = |key: &str| key.starts_with(DELETE_FROM_LIST) || key.starts_with(SET_ORDER);
     if patch.iter().any(|(key, value)| !value.is_null() && !directive(key) && !kept(key)) {
         return Err(invalid());
@@ -307,15 +312,9 @@ fn go_kind(value: &Value) -> u8 {
     }
 }
 
-fn merge_scalars(mut original: Vec<Value>, patch: Vec<Value>) -> Vec<Value> {
-    original.extend(patch);
-    let mut unique: Vec<Value> = Vec::with_capacity(original.len());
-    for item in original {
-        if !unique.contains(&item) {
-            unique.push(item);
-        }
-    }
-    unique
+fn merge_scalars(original: Vec<Value>, patch: Vec<Value>) -> Vec<Value> {
+    let mut seen = HashSet::new();
+    original.iter().chain(&patch).filter(|item| seen.insert(*item)).cloned().collect()
 }
 
 /// Removes nulls and directives from a value that is new to the object, where they have no effect. `None` if it is to

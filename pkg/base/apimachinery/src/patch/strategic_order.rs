@@ -1,5 +1,7 @@
 //! The order of merged lists: items of the patch in the order it specifies, the others as on the server.
 
+use std::collections::HashMap;
+
 use serde_json::Value;
 
 use super::strategic::failed;
@@ -16,9 +18,27 @@ fn position(list: &[Value], item: &Value, merge_key: &str) -> Option<usize> {
     list.iter().position(|other| identity(other, merge_key) == Some(wanted))
 }
 
+/// The first position of each identity in a list.
+struct Positions<'a> {
+    first: HashMap<&'a Value, usize>,
+    merge_key: &'a str,
+}
+
+impl<'a> Positions<'a> {
+    fn of(list: &'a [Value], merge_key: &'a str) -> Self {
+        let known = list.iter().enumerate().rev().filter_map(|(at, item)| Some((identity(item, merge_key)?, at)));
+        Self { first: known.collect(), merge_key }
+    }
+
+    fn get(&self, item: &Value) -> Option<usize> {
+        self.first.get(identity(item, self.merge_key)?).copied()
+    }
+}
+
 /// Separates the items in `order` from the others.
 pub(super) fn partition(items: Vec<Value>, order: &[Value], merge_key: &str) -> (Vec<Value>, Vec<Value>) {
-    items.into_iter().partition(|item| position(order, item, merge_key).is_some())
+    let order = Positions::of(order, merge_key);
+    items.into_iter().partition(|item| order.get(item).is_some())
 }
 
 /// Merges the items of the patch, in the patch's order, with the server's own items, according to the server's order.
@@ -29,13 +49,14 @@ pub(super) fn normalize_order(
     server_order: &[Value],
     merge_key: &str,
 ) -> Vec<Value> {
-    patched.sort_by_cached_key(|item| position(order, item, merge_key).unwrap_or(usize::MAX));
-    server_only.sort_by_cached_key(|item| position(server_order, item, merge_key).unwrap_or(usize::MAX));
+    let (order, server_order) = (Positions::of(order, merge_key), Positions::of(server_order, merge_key));
+    patched.sort_by_cached_key(|item| order.get(item).unwrap_or(usize::MAX));
+    server_only.sort_by_cached_key(|item| server_order.get(item).unwrap_or(usize::MAX));
     let mut merged = Vec::with_capacity(patched.len() + server_only.len());
     let (mut ours, mut theirs) = (server_only.into_iter().peekable(), patched.into_iter().peekable());
     while let (Some(left), Some(right)) = (ours.peek(), theirs.peek()) {
-        let left = position(server_order, left, merge_key);
-        let right = position(server_order, right, merge_key);
+        let left = server_order.get(left);
+        let right = server_order.get(right);
         let server_first = matches!((left, right), (Some(left), Some(right)) if left < right);
         merged.extend(if server_first { ours.next() } else { theirs.next() });
     }

@@ -1,10 +1,8 @@
 //! Regular expressions.
 
-use regex::Regex;
-
 use super::{Function, plain};
 use crate::failure::{Failure, Outcome};
-use crate::pattern::{self, Refusal};
+use crate::pattern::{self, Refusal, Regex};
 use crate::run::{Meter, prices};
 use crate::value::{Text, Value};
 
@@ -41,7 +39,7 @@ fn with<'a, T>(
     let wrong = |why: &dyn std::fmt::Display| Failure::error(format!("{before}{why}"));
     match args {
         [Value::String(text), Value::Pattern(pattern), ..] => match pattern.regex() {
-            Ok(regex) => then(meter, regex, text),
+            Ok(regex) => then(meter, &regex, text),
             Err(why) => Err(wrong(&why)),
         },
         [Value::String(text), Value::String(pattern), ..] => {
@@ -68,7 +66,7 @@ fn matches<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
 
 fn find<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     with(meter, args, "Illegal regex: ", |_, regex, text| {
-        Ok(Value::String(text.part(regex.find(text).map_or(0..0, |found| found.range()))))
+        Ok(Value::String(text.part(regex.find(text, 1).pop().unwrap_or(0..0))))
     })
 }
 
@@ -80,9 +78,9 @@ fn find_all<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     };
     with(meter, args, "Illegal regex: ", |meter, regex, text| {
         let mut found = Vec::new();
-        for part in regex.find_iter(text).take(most) {
+        for part in regex.find(text, most) {
             meter.reserve_items(1)?;
-            found.push(Value::String(text.part(part.range())));
+            found.push(Value::String(text.part(part)));
         }
         Ok(Value::list(found))
     })

@@ -2,8 +2,6 @@
 
 use std::mem;
 
-use regex::Regex;
-
 /// Limit for nested repetitions, multiplied.
 const REPEAT_MAX: u32 = 1_000;
 
@@ -211,7 +209,7 @@ fn class_escape(text: &str) -> Option<Result<&str, Fault<'_>>> {
         None => after.chars().next().map(char::len_utf8),
     };
     let (name, after) = after.split_at(end.unwrap_or(after.len()));
-    let is_known = Regex::new(&format!(r"\p{}", name.replace('^', ""))).is_ok();
+    let is_known = regex_syntax::parse(&format!(r"\p{}", name.replace('^', ""))).is_ok();
     Some(if is_known { Ok(after) } else { Err((BAD_RANGE, part(text, after))) })
 }
 

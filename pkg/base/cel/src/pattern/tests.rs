@@ -198,11 +198,13 @@ fn patterns_have_bounds() {
     assert_eq!(Pattern::new(&nested(2_000)).matches("abc"), Err(&*why));
 
     let large = r"^\pL{1,255}$";
-    assert!(matches!(compile(large, 1 << 16), Err(Refusal::TooLarge(_))));
+    assert!(matches!(compile(large, 1 << 12), Err(Refusal::TooLarge(_))));
     assert_eq!(Pattern::new(large).matches("\u{e4}b"), Ok(true));
+    assert_eq!(Pattern::new(r"(\pL{1000}){1}\pL{1000}\pL{1000}").matches("a"), Ok(false));
+    let huge = r"\pL{1000}".repeat(200);
     assert_eq!(
-        Pattern::new(r"(\pL{1000}){1}\pL{1000}\pL{1000}").matches("a"),
-        Err(r"error parsing regexp: expression too large: `(\pL{1000}){1}\pL{1000}\pL{1000}`")
+        Pattern::new(&huge).matches("a"),
+        Err(&*format!("error parsing regexp: expression too large: `{huge}`"))
     );
 }
 

@@ -50,7 +50,7 @@ pub struct Meter {
     steps: u64,
     bytes: usize,
     /// The last regular expression used.
-    pub pattern: Option<(String, regex::Regex)>,
+    pub(crate) pattern: Option<(String, crate::pattern::Regex)>,
 }
 
 impl Meter {

@@ -24,7 +24,7 @@ impl Site {
         let root = tempfile::tempdir().unwrap();
         let authority = root.path().join("authority");
         let pki = pki::Pki::load_or_create(&authority, &pki::Options::default()).unwrap();
-        let mut files = pki.shared_files().unwrap();
+        let mut files = pki.shared_files();
         files.push((TOKEN.to_owned(), "K10…::server:secret\n".to_owned()));
         let keys = [
             "/registry/core/nodes/n".to_owned(),

@@ -20,8 +20,14 @@ pub struct ClusterInfo {
     pub secondary: Option<ClusterRanges>,
     pub cluster_domain: String,
     pub flannel_backend: String,
-    /// The authority of the clients that may call the kubelet, PEM.
+    /// The authorities of the clients that may call the kubelet, PEM. The first one signs.
     pub client_ca: String,
+    /// The same for servers. Earlier versions do not send it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub server_ca: String,
+    /// See [`pki::KeySet::admin_epoch`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub admin_epoch: String,
     /// The servers' Kubernetes version, such as `v1.37.0`.
     pub version: String,
     /// The server's time, in Unix seconds.

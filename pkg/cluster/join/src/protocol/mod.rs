@@ -16,6 +16,11 @@ pub use settings::SharedSettings;
 /// How far the clocks of two machines may differ, in seconds. Certificates start this long in the past.
 pub const CLOCK_SKEW_MAX: u64 = 300;
 
+/// Annotations of an agent's Node, with a generation of the cluster's keys. While they differ, the agent reads the
+/// [`ClusterInfo`] again, gets new certificates, and then sets the second to the first.
+pub const KEYS_WANTED: &str = "coracle.dev/keys-wanted";
+pub const KEYS_KNOWN: &str = "coracle.dev/keys-known";
+
 /// Why a machine does not fit its cluster: the cause and the remedy, for the user who starts it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {

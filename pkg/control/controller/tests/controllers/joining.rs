@@ -63,7 +63,7 @@ async fn a_node_gets_its_certificates_and_keeps_its_name() {
     let (key, none) = (KeyPair::generate().unwrap(), Sans::default());
     ask(&api, joiner(), "first", KUBELET_CLIENT, "n1", &key, &none).await;
     let pem = certificate(&api, "first").await;
-    let verifier = pki::ClientVerifier::new(pki::tls::roots([api.pki.client_ca().cert()]).unwrap()).unwrap();
+    let verifier = pki::ClientVerifier::new(pki::tls::roots([api.pki.client_ca().cert()]).unwrap());
     let subject = verifier.verify(&pki::tls::certs_from_pem(pem.as_bytes()).unwrap()).unwrap();
     assert_eq!((subject.common_name.as_str(), subject.organizations.len()), ("system:node:n1", 1));
 

@@ -93,6 +93,8 @@ impl<'a> Compiler<'a> {
             targets.push(Target { backend: self.find(reference), weight, filters: self.filters(&reference.filters)? });
         }
         Ok(Rule {
+            guard: None,
+            limits: crate::rule::Limits::default(),
             filters: self.filters(&spec.filters)?,
             targets,
             request_limit: limit(spec.timeouts.request.as_deref())?,
@@ -122,7 +124,10 @@ impl<'a> Compiler<'a> {
             let message = format!("the Service {key} wants TLS, which is not supported for gRPC");
             return Err(Fault::new("UnsupportedProtocol", message));
         }
-        Ok(self.backends.backend(&key, BackendPort { port, is_grpc: self.kind == RouteKind::Grpc }))
+        Ok(self.backends.backend(
+            &key,
+            BackendPort { port, protocol: (self.kind == RouteKind::Grpc).then_some(crate::backend::Protocol::Http2) },
+        ))
     }
 
     fn filters(&mut self, specs: &[Filter]) -> Result<Filters, Unsupported> {

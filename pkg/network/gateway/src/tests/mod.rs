@@ -1,6 +1,7 @@
 //! The gateway between clients and servers of this process, over loopback.
 
 mod api;
+mod bodies;
 mod cluster;
 mod conformance;
 mod servers;
@@ -31,6 +32,7 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
         informers,
         address: Ipv4Addr::LOCALHOST.into(),
         node: "server".to_owned(),
+        pod_ranges: Vec::new(),
         has_pool,
         virtual_address: None,
         peers: Peers::default(),

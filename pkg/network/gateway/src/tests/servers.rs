@@ -59,7 +59,7 @@ impl Gateway {
         let (http, https, shutdown) = (bind(), bind(), Shutdown::new());
         let [http_address, https_address] = [&http, &https].map(|listener| listener.0.local_addr().unwrap());
         let peers = Peers::default();
-        let proxy = Arc::new(Proxy::new(peers.clone(), shutdown.clone()));
+        let proxy = Arc::new(Proxy::new(peers.clone(), Arc::default(), shutdown.clone()));
         let secure = Door::new(true, shutdown.clone()).unwrap();
         let certificates = secure.tls.as_ref().unwrap().0.clone();
         let doors = [(http_address, Door::new(false, shutdown.clone()).unwrap()), (https_address, secure)];
@@ -90,11 +90,14 @@ impl Gateway {
         let backend = Backend::default();
         let nodes = addresses.iter().map(|address| (*address, address.to_string())).collect();
         backend.set(Endpoints { protocol, nodes, addresses: addresses.to_vec() });
+        self.route_by(Rule::to(Arc::new(backend)));
+    }
+
+    pub fn route_by(&self, rule: Rule) {
         let mut table = IngressTable::of_ingresses();
-        table.entry("", PathMatch::Prefix("/")).or_insert(IngressRoute {
-            rule: Arc::new(Rule::to(Arc::new(backend))),
-            metrics: RouteMetrics::of("Ingress", "default", "test"),
-        });
+        table
+            .entry("", PathMatch::Prefix("/"))
+            .or_insert(IngressRoute { rule: Arc::new(rule), metrics: RouteMetrics::of("Ingress", "default", "test") });
         let table = Arc::new(table);
         let routes = || PortRoutes { ingresses: Some(table.clone()), ..PortRoutes::default() };
         self.proxy
@@ -154,7 +157,8 @@ fn echo(name: &'static str, mut request: Request<Incoming>) -> Response<BoxBody<
         let response = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS).header("connection", "upgrade");
         return response.header(UPGRADE, protocol).body(Empty::new().map_err(|never| match never {}).boxed()).unwrap();
     }
-    let mut response = Response::builder().header("served-by", name);
+    let status = request.headers().get("echo-status").map_or(&b"200"[..], HeaderValue::as_bytes);
+    let mut response = Response::builder().status(status).header("served-by", name);
     let headers = response.headers_mut().unwrap();
     let target = request.uri().path_and_query().unwrap().as_str();
     headers.insert("seen-target", target.parse().unwrap());

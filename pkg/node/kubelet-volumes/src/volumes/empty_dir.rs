@@ -89,6 +89,11 @@ fn make(path: &Path, source: &EmptyDirVolumeSource, pod: &Pod, memory: i64) -> R
         Medium::Memory => ("tmpfs", memory_options(source, pod, memory, group)),
         Medium::HugePages(size) => ("hugetlbfs", format!("{},pagesize={size}", owner_options(0o777, group))),
     };
+    mount_memory(path, system, options)
+}
+
+/// Mounts a file system that lives in memory, unless the folder is a mount point already.
+pub(super) fn mount_memory(path: &Path, system: &str, options: String) -> Result<(), VolumeError> {
     std::fs::create_dir_all(path).map_err(io_error("making the folder"))?;
     if is_mounted(path) {
         return Ok(());

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Volume;
 
+use super::empty_dir::mount_memory;
 use super::ownership::Group;
 use super::{Failure, Made, Request, Spec, VolumePlugin, atomic_writer, io_error, payload};
 
@@ -34,6 +35,11 @@ impl VolumePlugin for FromApi {
     async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
         let payload = payload::collect(request.context, request.spec.volume).await?;
         let group = Group::of(request.context.pod, true);
+        // Running containers of an older version see the folder on disk, and would not see a mount above it.
+        let is_unused = || std::fs::read_dir(&request.folder).map_or(true, |mut files| files.next().is_none());
+        if request.context.plugins.has_secrets_in_memory && request.spec.volume.config_map.is_none() && is_unused() {
+            mount_memory(&request.folder, "tmpfs", "mode=1777".to_owned())?;
+        }
         atomic_writer::write(&request.folder, &payload.files, group).map_err(io_error("writing the volume"))?;
         Ok(Made { path: request.folder.clone(), read_only: true, renew_at: payload.renew_at })
     }

@@ -174,6 +174,7 @@ pub trait VolumePlugin: Send + Sync {
 /// All volume types of this node.
 pub struct Plugins {
     pub folders: Folders,
+    has_secrets_in_memory: bool,
     certificates: certificates::Certificates,
     all: Vec<Box<dyn VolumePlugin>>,
     /// Volumes that only a single pod may use, with that pod's uid.
@@ -195,7 +196,20 @@ impl Plugins {
         ];
         all.extend(from_api::TYPES.iter().map(|of| Box::new(from_api::FromApi(of)) as Box<dyn VolumePlugin>));
         let certificates = certificates::Certificates::new(tools);
-        Self { folders, certificates, all, taken: Mutex::default(), known: usage::Known::default() }
+        Self {
+            folders,
+            has_secrets_in_memory: false,
+            certificates,
+            all,
+            taken: Mutex::default(),
+            known: usage::Known::default(),
+        }
+    }
+
+    /// Whether secret, projected and downwardAPI volumes are tmpfs mounts.
+    #[must_use]
+    pub fn with_secrets_in_memory(self, has_secrets_in_memory: bool) -> Self {
+        Self { has_secrets_in_memory, ..self }
     }
 
     #[must_use]

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::kubelet::Kubelet;
 
@@ -39,13 +38,10 @@ pub enum Forbidden {
     NotReviewed,
 }
 
-/// The identity in a client certificate, which TLS has already verified.
-pub fn identity(chain: &[CertificateDer<'_>]) -> Option<User> {
-    let (_, certificate) = X509Certificate::from_der(chain.first()?).ok()?;
-    let subject = certificate.subject();
-    let name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
-    let groups = subject.iter_organization().filter_map(|o| o.as_str().ok()).map(str::to_owned).collect();
-    Some(User { name, groups })
+/// The identity in a client certificate, if that is trusted.
+pub fn identity(clients: &pki::ClientVerifier, chain: &[CertificateDer<'_>]) -> Option<User> {
+    let subject = clients.verify(chain).ok().filter(|subject| !subject.common_name.is_empty())?;
+    Some(User { name: subject.common_name, groups: subject.organizations })
 }
 
 type Cache<K, V> = Mutex<HashMap<K, (Instant, V)>>;

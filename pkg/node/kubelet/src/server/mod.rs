@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use component_base::http::{Activity, Places, Socket};
 use futures::StreamExt as _;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -31,7 +32,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use query::Query;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 use crate::config::Server;
 use crate::kubelet::Kubelet;
@@ -42,6 +43,9 @@ pub(crate) type Answer = Response<Body>;
 /// The timeout of TLS handshakes.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 const CONNECTIONS_MAX: usize = 1000;
+/// How long a connection may be without a request, and how long its client may stop reading.
+const IDLE: Duration = Duration::from_secs(120);
+const STALL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
@@ -76,44 +80,58 @@ pub(crate) struct Context {
 
 async fn accept(listener: TcpListener, server: Server, context: Arc<Context>) {
     let acceptor = tokio_rustls::TlsAcceptor::from(server.tls);
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let places = Places::new(CONNECTIONS_MAX);
     let shutdown = context.kubelet.shutdown.clone();
-    loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { return };
-        let accepted = match shutdown.race(listener.accept()).await {
-            None => return,
-            Some(accepted) => accepted,
-        };
+    while let Some(accepted) = shutdown.race(listener.accept()).await {
         let Ok((stream, _)) = accepted else {
             // Most likely out of file descriptors: give existing connections time to end.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (acceptor, context) = (acceptor.clone(), context.clone());
-        let stop = shutdown.clone();
-        tokio::spawn(async move {
-            stop.race(serve(stream, acceptor, context)).await;
-            drop(slot);
-        });
+        let Some(place) = places.take(STALL) else { continue };
+        let (acceptor, clients, context, stop) =
+            (acceptor.clone(), server.clients.clone(), context.clone(), shutdown.clone());
+        tokio::spawn(
+            async move { stop.race(place.hold(serve(stream, acceptor, clients, context, &place.activity))).await },
+        );
     }
 }
 
-async fn serve(stream: TcpStream, acceptor: tokio_rustls::TlsAcceptor, context: Arc<Context>) {
+async fn serve(
+    stream: TcpStream,
+    acceptor: tokio_rustls::TlsAcceptor,
+    clients: pki::ClientVerifier,
+    context: Arc<Context>,
+    activity: &Arc<Activity>,
+) {
     let _ = stream.set_nodelay(true);
-    let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await else {
+    let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(Socket::new(stream, activity.clone()))).await
+    else {
         return;
     };
-    let peer = auth::identity(stream.get_ref().1.peer_certificates().unwrap_or_default());
+    let chain: Arc<[_]> = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
+    let active = activity.clone();
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let (context, peer) = (context.clone(), peer.clone());
+        // For each request: the connection may outlive the trust in its certificate.
+        let (context, peer, mut running) = (context.clone(), auth::identity(&clients, &chain), active.begin());
+        let is_tunnel = request.method() == Method::CONNECT;
         let is_head = component_base::http::needs_empty_body(&request);
         async move {
             let answer = handle(context, peer, request).await;
-            Ok::<_, Infallible>(if is_head { answer.map(|_| full(Bytes::new())) } else { answer })
+            // Users may pause logs and consoles.
+            let takes_over = answer.status() == StatusCode::SWITCHING_PROTOCOLS;
+            if answer.status().is_success() || takes_over {
+                running.be_patient(takes_over || is_tunnel);
+            }
+            let answer = if is_head { answer.map(|_| full(Bytes::new())) } else { answer };
+            Ok::<_, Infallible>(answer.map(|body| component_base::http::Answer::new(body, true, running)))
         }
     });
-    let connection = auto::Builder::new(TokioExecutor::new());
-    if let Err(error) = connection.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
+    let builder = auto::Builder::new(TokioExecutor::new());
+    let connection = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let ended =
+        activity.drive(connection, auto::UpgradeableConnection::graceful_shutdown, IDLE, std::future::pending());
+    if let Some(Err(error)) = ended.await {
         tracing::debug!(error, "kubelet server: connection ended");
     }
 }

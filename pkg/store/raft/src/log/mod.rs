@@ -210,6 +210,18 @@ impl LogStore {
         self.shared.state.lock().segments.iter().map(|segment| segment.file.len().unwrap_or(0)).sum()
     }
 
+    /// The next frame begins a segment in a new file, and the earlier ones are not recycled. Returns the lowest number
+    /// that it can have.
+    pub(crate) fn begin_clean_segment(&self) -> u64 {
+        let next = self.shared.state.lock().segments.last().map_or(0, |segment| segment.id) + 1;
+        self.writer.begin_clean_segment();
+        next
+    }
+
+    pub(crate) fn first_segment(&self) -> u64 {
+        self.shared.state.lock().segments.first().map_or(0, |segment| segment.id)
+    }
+
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
         self.shared.state.lock().last
     }

@@ -28,6 +28,8 @@ struct State {
     in_work: bool,
     failure: Option<io::Error>,
     tried: Option<Instant>,
+    /// Segments before this one are not recycled.
+    recycled_from: u64,
 }
 
 impl Spares {
@@ -87,7 +89,7 @@ impl Spares {
         for segment in unused {
             let mut state = self.state.lock();
             let full = segment.file.len().is_ok_and(|length| length == self.bytes);
-            let result = if full && state.ready.is_none() && !state.in_work {
+            let result = if full && segment.id >= state.recycled_from && state.ready.is_none() && !state.in_work {
                 segment::recycle(&*self.disk, segment.id).map(|()| {
                     state.ready = Some(segment.file.clone());
                     state.failure = None;
@@ -100,6 +102,17 @@ impl Spares {
                 tracing::warn!(%error, segment = segment.id, "cannot remove an old log segment");
             }
         }
+    }
+
+    /// Removes the spare, which may be a recycled segment, and recycles none before `segment`.
+    pub(super) fn discard_before(&self, segment: u64) {
+        let mut state = self.state.lock();
+        while state.in_work {
+            self.changed.wait(&mut state);
+        }
+        (state.ready, state.recycled_from) = (None, segment);
+        // There may be none.
+        let _ = self.disk.remove(segment::SPARE);
     }
 
     /// Returns when no file is being prepared.

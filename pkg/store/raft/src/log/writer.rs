@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -42,6 +42,8 @@ struct Queue {
     failure: watch::Sender<Option<(io::ErrorKind, String)>>,
     /// Free bytes in the current segment.
     remaining: AtomicU64,
+    /// The next frame goes into a file that has never held entries.
+    wants_clean_segment: AtomicBool,
     /// Since when a frame is being written.
     writing: Mutex<Option<Instant>>,
 }
@@ -89,6 +91,10 @@ impl Writer {
         if wake {
             self.queue.changed.notify_one();
         }
+    }
+
+    pub(super) fn begin_clean_segment(&self) {
+        self.queue.wants_clean_segment.store(true, Ordering::Release);
     }
 
     pub(super) fn admit(&self, bytes: u64) -> Result<(), String> {
@@ -296,6 +302,11 @@ impl Run {
     fn write(&mut self, frame: &mut Option<FrameBuilder>, bytes: &mut Vec<u8>) -> io::Result<u64> {
         if let Some(builder) = frame.as_ref() {
             let size = (builder.len() as u64).next_multiple_of(8);
+            if self.queue.wants_clean_segment.swap(false, Ordering::AcqRel) {
+                self.spares.discard_before(self.position.next_segment);
+                // The segment counts as full, also in further attempts.
+                self.capacity = 0;
+            }
             if self.position.offset.is_none_or(|offset| offset + size > self.capacity) {
                 self.begin_segment(size)?;
             }

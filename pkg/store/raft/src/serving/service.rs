@@ -296,6 +296,16 @@ impl Peer for Service {
         Ok(Response::new(wire::state(self.core.report_at(index, revision).await)))
     }
 
+    async fn ask(&self, request: Request<proto::Message>) -> Result<Response<proto::Message>, Status> {
+        self.admit(&request, For::Member)?;
+        let body = self
+            .core
+            .answer(request.into_inner().body)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(proto::Message { body }))
+    }
+
     async fn members(&self, request: Request<proto::MembersRequest>) -> Result<Response<proto::MembersReply>, Status> {
         self.admit(&request, For::Member)?;
         Ok(Response::new(match self.only_leader() {

@@ -4,6 +4,7 @@
 
 mod node;
 mod pod;
+mod pod_certificate;
 mod token;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::{Attributes, Authorizer, Operation, Plugin, Reader};
+use crate::{Attributes, Authorizer, Operation, Permission, Plugin, Reader};
 
 pub struct NodeRestriction {
     reader: Arc<dyn Reader>,
@@ -75,7 +76,7 @@ impl Request<'_> {
             }
             ("resource.k8s.io", "resourceslices", _) => self.resource_slice(),
             ("certificates.k8s.io", "certificatesigningrequests", "") => self.certificate_request(),
-            ("certificates.k8s.io", "podcertificaterequests", "") => self.pod_certificate_request(),
+            ("certificates.k8s.io", "podcertificaterequests", _) => pod_certificate::check(self),
             _ => Ok(()),
         }
     }
@@ -115,14 +116,7 @@ impl Request<'_> {
         let rest = |claim: &Value| {
             let mut claim = claim.clone();
             if let Some(status) = claim.get_mut("status").and_then(Value::as_object_mut) {
-                for field in [
-                    "capacity",
-                    "conditions",
-                    "allocatedResources",
-                    "allocatedResourceStatuses",
-                    "currentVolumeAttributesClassName",
-                    "modifyVolumeStatus",
-                ] {
+                for field in ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"] {
                     status.remove(field);
                 }
             }
@@ -158,20 +152,19 @@ impl Request<'_> {
         self.refuse(format!("can only create a node CSR with CN={}", self.a.user.name))
     }
 
-    fn pod_certificate_request(&self) -> ApiResult<()> {
-        let Some(new) = self.new.filter(|_| self.a.operation == Operation::Create) else { return Ok(()) };
-        if new.str_at("spec/nodeName") != self.node {
-            return self.refuse(format!(
-                "PodCertificateRequest.Spec.NodeName={:?}, which is not the requesting node {:?}",
-                new.str_at("spec/nodeName"),
-                self.node
-            ));
-        }
-        let pod = self.get("pods", self.a.namespace, new.str_at("spec/podName"))?;
-        if pod.str_at("spec/nodeName") != self.node || pod.uid() != new.str_at("spec/podUID") {
-            return self.refuse(format!("pod {:?} is not running on node {:?}", pod.name(), self.node));
-        }
-        Ok(())
+    /// Whether RBAC gives the node a special `verb`. Rules name an audience or a signer as the resource, and the
+    /// ServiceAccount as its name.
+    fn may(&self, verb: &str, resource: &str, account: &str) -> bool {
+        let Attributes { user, group, namespace, .. } = *self.a;
+        self.authorizer.is_allowed(&Permission {
+            user,
+            verb,
+            group,
+            resource,
+            subresource: "",
+            namespace,
+            name: account,
+        })
     }
 }
 

@@ -72,6 +72,20 @@ fn check_create(request: &Request<'_>, pod: &Value) -> ApiResult<()> {
     if sources.any(|s| has(s, "clusterTrustBundle")) {
         return names("clustertrustbundles");
     }
+    let signs = |volume: &Value| volume.array_at("projected/sources").iter().any(|s| has(s, "podCertificate"));
+    if volumes.iter().any(signs) {
+        return names("podcertificates");
+    }
+    let has_token = |volume: &Value| volume.array_at("projected/sources").iter().any(|s| has(s, "serviceAccountToken"));
+    if volumes.iter().any(has_token) {
+        return names("serviceaccounts");
+    }
+    if volumes.iter().any(|volume| has(volume, "csi")) {
+        return names("csidrivers");
+    }
+    if volumes.iter().any(|volume| has(volume, "glusterfs")) {
+        return names("endpoints");
+    }
     if !pod.array_at("spec/resourceClaims").is_empty() {
         return names("resourceclaims");
     }
@@ -156,14 +170,18 @@ pub(super) fn check_status(request: &Request<'_>) -> ApiResult<()> {
     let (Operation::Update, Some(new), Some(old)) = (request.a.operation, request.new, request.old) else {
         return request.refuse(format!("unexpected operation {:?}", request.a.operation.name()));
     };
-    if new.str_at("spec/nodeName") != node {
+    if old.str_at("spec/nodeName") != node {
         let why = format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself");
         return request.refuse(why);
     }
     if new.labels().filter(|l| !l.is_empty()) != old.labels().filter(|l| !l.is_empty()) {
         return request.refuse(format!("node {node:?} cannot update labels through pod status"));
     }
-    for field in ["status/resourceClaimStatuses", "status/extendedResourceClaimStatus"] {
+    for field in [
+        "status/resourceClaimStatuses",
+        "status/extendedResourceClaimStatus",
+        "status/nodeAllocatableResourceClaimStatuses",
+    ] {
         if new.at(field).filter(|v| !v.is_null()) != old.at(field).filter(|v| !v.is_null()) {
             return request.refuse(format!("node {node:?} cannot update resource claim statuses"));
         }

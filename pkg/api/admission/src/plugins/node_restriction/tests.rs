@@ -17,7 +17,7 @@ fn plugin() -> NodeRestriction {
         pod("mine", "n1"),
         pod("theirs", "n2"),
     ]);
-    NodeRestriction::new(world, Arc::new(Allow(&["request-serviceaccounts-token-audience serviceaccounts/special"])))
+    NodeRestriction::new(world, Arc::new(Allow(&["request-serviceaccounts-token-audience special/sa"])))
 }
 
 fn by_node(operation: Operation, group: &str, resource: &str) -> Ask {

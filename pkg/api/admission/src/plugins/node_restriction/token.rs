@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use super::Request;
 use crate::Operation;
-use crate::reader::Permission;
 
 pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
     let Some(new) = request.new.filter(|_| request.a.operation == Operation::Create) else { return Ok(()) };
@@ -43,16 +42,7 @@ fn check_audience(request: &Request<'_>, new: &Value, pod: &Value) -> ApiResult<
     if projects(pod, audience) || driver_wants(request, pod, audience) {
         return Ok(());
     }
-    let permission = Permission {
-        user: request.a.user,
-        verb: "request-serviceaccounts-token-audience",
-        group: "",
-        resource: "serviceaccounts",
-        subresource: "",
-        namespace: request.a.namespace,
-        name: audience,
-    };
-    if request.authorizer.is_allowed(&permission) {
+    if request.may("request-serviceaccounts-token-audience", audience, request.a.name) {
         return Ok(());
     }
     request.refuse(format!("audience {audience:?} not found in pod spec volume"))

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-const PREFIX: &str = "pod-security.kubernetes.io/";
+pub const PREFIX: &str = "pod-security.kubernetes.io/";
 /// The labels of each mode: level and version.
 const ENFORCE: [&str; 2] = ["pod-security.kubernetes.io/enforce", "pod-security.kubernetes.io/enforce-version"];
 const AUDIT: [&str; 2] = ["pod-security.kubernetes.io/audit", "pod-security.kubernetes.io/audit-version"];
@@ -86,10 +86,10 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Reads the labels. An invalid `enforce` level counts as the strictest, an invalid version as the latest; both are
+    /// Overrides these defaults by labels. An invalid `enforce` level counts as the strictest, an invalid version as the latest; both are
     /// reported as (label, value, error).
-    pub fn of(labels: Option<&Map<String, Value>>) -> (Self, Vec<(String, String, String)>) {
-        let mut policy = Self::default();
+    pub fn with(self, labels: Option<&Map<String, Value>>) -> (Self, Vec<(String, String, String)>) {
+        let mut policy = self;
         let mut errors = Vec::new();
         let Some(labels) = labels.filter(|labels| labels.keys().any(|key| key.starts_with(PREFIX))) else {
             return (policy, errors);
@@ -119,7 +119,7 @@ impl Policy {
             }
         }
         // The enforced level also applies to warnings about templates, unless the namespace says otherwise.
-        if label(WARN[0]).is_none() && policy.enforce.level > policy.warn.level {
+        if label(ENFORCE[0]).is_some() && label(WARN[0]).is_none() && policy.enforce.level > policy.warn.level {
             policy.warn = policy.enforce;
         }
         (policy, errors)
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn labels_are_read() {
-        let of = |labels: Value| Policy::of(labels.as_object());
+        let of = |labels: Value| Policy::default().with(labels.as_object());
         let (policy, errors) = of(json!({}));
         assert_eq!((policy, errors.len()), (Policy::default(), 0));
         let (policy, _) = of(

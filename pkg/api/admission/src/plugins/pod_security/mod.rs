@@ -7,6 +7,8 @@ mod checks;
 mod level;
 mod plugin;
 mod restricted;
+mod settings;
 mod visit;
 
 pub use plugin::PodSecurity;
+pub use settings::PodSecuritySettings;

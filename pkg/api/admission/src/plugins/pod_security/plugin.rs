@@ -8,7 +8,8 @@ use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use serde_json::Value;
 
 use super::checks::violations;
-use super::level::{Level, Policy};
+use super::level::{Level, PREFIX, Policy};
+use super::settings::PodSecuritySettings;
 use super::visit::Pod;
 use crate::{Attributes, Operation, Plugin, Reader};
 
@@ -18,24 +19,42 @@ const JUDGED_SUBRESOURCES: &[&str] = &["", "ephemeralcontainers", "resize"];
 pub struct PodSecurity {
     reader: Arc<dyn Reader>,
     namespaces: GroupResource,
+    settings: PodSecuritySettings,
 }
 
 impl PodSecurity {
     pub fn new(reader: Arc<dyn Reader>) -> Self {
-        Self { reader, namespaces: GroupResource::new("", "namespaces") }
+        Self { reader, namespaces: GroupResource::new("", "namespaces"), settings: PodSecuritySettings::default() }
+    }
+
+    #[must_use]
+    pub fn with(self, settings: PodSecuritySettings) -> Self {
+        Self { settings, ..self }
+    }
+
+    /// Whether the settings exempt this pod or template.
+    fn is_exempt(&self, a: &Attributes<'_>, pod: &Value) -> bool {
+        let reason = self.settings.exemptions.reason(a.namespace, &a.user.name, pod.str_at("spec/runtimeClassName"));
+        reason.inspect(|reason| a.annotate(format_args!("{PREFIX}exempt"), || (*reason).to_owned())).is_some()
     }
 
     fn policy(&self, namespace: &str) -> Policy {
         let found = self.reader.get(&self.namespaces, "", namespace);
-        found.map(|n| Policy::of(n.labels()).0).unwrap_or_default()
+        self.settings.defaults.with(found.as_ref().and_then(|namespace| namespace.labels())).0
     }
 
     fn pod(&self, a: &Attributes<'_>, pod: &Value, old: Option<&Value>) -> ApiResult<()> {
-        if a.operation == Operation::Update && old.is_some_and(|old| !is_significant(pod, old)) {
+        if self.is_exempt(a, pod) {
             return Ok(());
         }
         let policy = self.policy(a.namespace);
+        let is_open = [policy.enforce, policy.audit, policy.warn].iter().all(|mode| mode.level == Level::Privileged);
+        if !is_open && a.operation == Operation::Update && old.is_some_and(|old| !is_significant(pod, old)) {
+            return Ok(());
+        }
+        a.annotate(format_args!("{PREFIX}enforce-policy"), || policy.enforce.to_string());
         let parts = parts(pod, pod);
+        audit(a, &parts, &policy);
         if let Some(found) = violations(&parts, policy.enforce) {
             let why = format!("violates PodSecurity {:?}: {found}", policy.enforce.to_string());
             return Err(a.forbidden(Some(pod), why));
@@ -52,8 +71,8 @@ impl PodSecurity {
 
     /// Refuses invalid labels on a namespace, and warns about existing pods that violate a stricter level.
     fn namespace(&self, a: &Attributes<'_>, new: &Value, old: Option<&Value>) -> ApiResult<()> {
-        let (policy, errors) = Policy::of(new.labels());
-        let (old_policy, old_errors) = old.map(|old| Policy::of(old.labels())).unwrap_or_default();
+        let (policy, errors) = self.settings.defaults.with(new.labels());
+        let (old_policy, old_errors) = self.settings.defaults.with(old.and_then(|old| old.labels()));
         if errors.len() > old_errors.len() || errors.iter().any(|e| !old_errors.contains(e)) {
             let labels = Path::new("metadata").child("labels");
             let errors: Vec<Error> =
@@ -61,7 +80,8 @@ impl PodSecurity {
             return Err(ApiError::invalid(&GroupVersionKind::new("", "v1", "Namespace"), new.name(), &errors));
         }
         let stricter = policy.enforce != old_policy.enforce && policy.enforce.level > Level::Privileged;
-        if a.operation == Operation::Update && stricter {
+        if a.operation == Operation::Update && stricter && self.settings.exemptions.reason(new.name(), "", "").is_none()
+        {
             self.warn_of_existing(a, new.name(), &policy);
         }
         Ok(())
@@ -93,6 +113,13 @@ impl PodSecurity {
     }
 }
 
+fn audit(a: &Attributes<'_>, pod: &Pod<'_>, policy: &Policy) {
+    if let Some(found) = a.annotations.and_then(|_| violations(pod, policy.audit)) {
+        let text = || format!("would violate PodSecurity {:?}: {found}", policy.audit.to_string());
+        a.annotate(format_args!("{PREFIX}audit-violations"), text);
+    }
+}
+
 fn parts<'a>(metadata_of: &'a Value, spec_of: &'a Value) -> Pod<'a> {
     Pod {
         metadata: metadata_of.get("metadata").unwrap_or(&Value::Null),
@@ -102,9 +129,6 @@ fn parts<'a>(metadata_of: &'a Value, spec_of: &'a Value) -> Pod<'a> {
 
 /// Returns true if the update changes anything that the standards check.
 fn is_significant(new: &Value, old: &Value) -> bool {
-    if old.is_deleting() {
-        return false;
-    }
     let spec = |pod: &Value| {
         let mut spec = pod.get("spec").cloned().unwrap_or_default();
         for list in ["containers", "initContainers", "ephemeralContainers"] {
@@ -155,8 +179,10 @@ impl Plugin for PodSecurity {
             ("", "pods", sub) if JUDGED_SUBRESOURCES.contains(&sub) => self.pod(a, object, old),
             (_, _, "") => {
                 let Some(found) = template(a, object) else { return Ok(()) };
-                if old.and_then(|old| template(a, old)) != Some(found) {
-                    self.warn(a, &parts(found, found), &self.policy(a.namespace));
+                if !self.is_exempt(a, found) && old.and_then(|old| template(a, old)) != Some(found) {
+                    let policy = self.policy(a.namespace);
+                    audit(a, &parts(found, found), &policy);
+                    self.warn(a, &parts(found, found), &policy);
                 }
                 Ok(())
             }

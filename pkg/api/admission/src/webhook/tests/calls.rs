@@ -64,7 +64,7 @@ async fn webhooks_are_called_in_order_and_reinvoked_on_request() {
     let chain = crate::Chain::new(crate::Config {
         reader: World::new([json!({"kind": "Namespace", "metadata": {"name": "ns"}})]),
         authorizer: Arc::new(Allow(&[])),
-        disabled: Vec::new(),
+        settings: Default::default(),
     });
     let chain = chain.with_extension(Arc::new(webhooks(&server, configurations)));
     let (ask, mut object) = (create(), map());

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use serde_json::Value;
 
@@ -35,8 +36,9 @@ pub fn changed_status(node: &Object, old: &Object) -> ErrorList {
     annotations(&mut errors, node);
     amounts(&mut errors, node);
     let addresses = node.field("status").list("addresses");
+    let is_repeated = repeats(addresses.iter().map(|item| (item.text("type"), item.text("address"))));
     for (i, address) in addresses.iter().enumerate() {
-        if addresses[..i].contains(address) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&Path::new("status").child("addresses").index(i), address.clone()));
         }
     }

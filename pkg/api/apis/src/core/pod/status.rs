@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name};
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
@@ -133,12 +134,15 @@ fn extended_claim(errors: &mut ErrorList, at: &Path, spec: &Value, status: &Valu
     if mappings.is_empty() {
         errors.push(Error::required(&list_at, "at least one request mapping is required"));
     }
+    let fields = ["containerName", "resourceName", "requestName"];
+    let containers = spec.list("initContainers").iter().chain(spec.list("containers"));
+    let containers: std::collections::BTreeMap<_, _> =
+        containers.map(|container| (container.text("name"), container)).collect();
+    let is_repeated = repeats(mappings.iter().map(|mapping| fields.map(|field| mapping.text(field))));
     for (i, mapping) in mappings.iter().enumerate() {
         let at_mapping = list_at.index(i);
-        let fields = ["containerName", "resourceName", "requestName"];
         let [container, resource, request] = fields.map(|field| mapping.text(field));
-        let lists = [spec.list("containers"), spec.list("initContainers")];
-        match lists.into_iter().flatten().find(|c| c.text("name") == container) {
+        match containers.get(container) {
             Some(c) if c.field("resources").field("requests").has(resource) => {}
             Some(_) => {
                 let why = "must match the extended resource name of an entry in \
@@ -151,7 +155,7 @@ fn extended_claim(errors: &mut ErrorList, at: &Path, spec: &Value, status: &Valu
             }
         }
         check::text(errors, at, "requestName", request, is_dns1123_label);
-        if mappings[..i].iter().any(|other| fields.iter().all(|f| other.text(f) == mapping.text(f))) {
+        if is_repeated[i] {
             errors.extend(fields.map(|field| Error::duplicate(&at_mapping.child(field), mapping.text(field))));
         }
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name};
 use serde_json::{Value, json};
 
@@ -181,12 +182,13 @@ pub fn cluster_ips(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Val
 }
 
 fn families(errors: &mut ErrorList, at: &Path, spec: &Value) {
+    let is_repeated = repeats(spec.texts("ipFamilies"));
     for (i, family) in spec.texts("ipFamilies").enumerate() {
         let at = at.child("ipFamilies").index(i);
         if !matches!(family, "IPv4" | "IPv6") {
             errors.push(Error::not_supported(&at, family, &["IPv4", "IPv6"]));
         }
-        if spec.texts("ipFamilies").take(i).any(|f| f == family) {
+        if is_repeated[i] {
             errors.push(Error::duplicate(&at, family));
         }
     }

@@ -93,10 +93,11 @@ fn contains(upper: &str, lower: &str) -> bool {
 /// Warns about files of one volume that overlap.
 fn overlapping_paths(warnings: &mut Vec<String>, volume: &Value) {
     let (what, files) = files(warnings, volume);
-    for (i, file) in files.iter().enumerate().filter(|(_, file)| !file.path.is_empty()) {
+    // This compares all pairs, and so stops at sizes that no real volume has.
+    for (i, file) in files.iter().enumerate().take(500).filter(|(_, file)| !file.path.is_empty()) {
         let earlier = files[..i].iter().filter(|other| !other.path.is_empty());
         let hit = earlier.filter(|other| contains(other.path, file.path) || contains(file.path, other.path));
-        let others: Vec<String> = hit.map(ToString::to_string).collect();
+        let others: Vec<String> = hit.take(10).map(ToString::to_string).collect();
         if !others.is_empty() {
             let (name, others) = (volume.text("name"), others.join(", "));
             warnings.push(format!("volume {name:?} ({what}): overlapping paths: {file} with {others}"));

@@ -79,7 +79,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         }
     }
     let accounts = api.as_user(UserInfo::anonymous());
-    let key = api.pki.service_account_key().clone();
+    let key = api.pki.service_keys();
     let issuer = auth::token::Issuer::new(key, auth::token::DEFAULT_ISSUER, &[], Arc::new(SystemClock));
     let config = controller::Config {
         client: client_of(&api, UserInfo::new("system:kube-controller-manager", []), &nodes, &faults),
@@ -98,8 +98,8 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         local_storage,
         load_balancer,
         signers: Some(controller::Signers {
-            client_ca: api.pki.client_ca().clone(),
-            server_ca: api.pki.server_ca().clone(),
+            client_ca: api.pki.client_ca(),
+            server_ca: api.pki.server_ca(),
             reserved: Sans { hostnames: vec!["kubernetes".to_owned()], ips: Vec::new() },
         }),
         token_signer: Some(token_signer::token_signer(issuer)),

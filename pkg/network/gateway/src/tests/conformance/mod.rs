@@ -2,6 +2,7 @@
 //! they lead to. `table.tsv` has their names.
 
 mod addresses;
+mod annotations;
 mod filters;
 mod gateways;
 mod grpc;
@@ -45,7 +46,7 @@ macro_rules! topics {
     };
 }
 
-topics!(gateways, listeners, references, routes, matching, filters, grpc, ingresses; addresses);
+topics!(gateways, listeners, references, routes, matching, filters, grpc, ingresses, annotations; addresses);
 
 async fn run(cases: &[Case], has_pool: bool) {
     for case in cases {

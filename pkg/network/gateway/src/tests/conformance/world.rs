@@ -336,6 +336,7 @@ impl World {
             match name {
                 "sni" => server_name = value,
                 "at" => address = value.parse().unwrap(),
+                "authorization" => request = request.header(name, value.replacen('+', " ", 1)),
                 _ => request = request.header(name, value),
             }
         }

@@ -1,4 +1,4 @@
-//! Detects clients that stop reading. A connection whose socket accepts no data is closed, and a response that nobody
+//! Detects idle clients, and those that stop reading. A connection whose socket accepts no data is closed, and a response that nobody
 //! reads is dropped, so that neither holds memory indefinitely.
 //!
 //! This costs nothing while clients read: a timer is only armed while data waits to be read.
@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::Sleep;
 
-use crate::http::body::{BoxError, ResponseBody};
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The state of one connection.
 pub struct Activity {
@@ -31,16 +31,32 @@ pub struct Activity {
     /// Streams that users may pause. While there are any, no timeout applies.
     patient: AtomicUsize,
     limit: Duration,
-    streams: Mutex<Vec<Weak<Mutex<Fetched>>>>,
+    streams: Mutex<Vec<Weak<dyn Unread>>>,
     armed: AtomicBool,
     fetched: Notify,
 }
 
 /// A streamed body.
-struct Fetched {
-    body: Option<ResponseBody>,
+struct Fetched<B> {
+    body: Option<B>,
     /// When the last chunk was handed out; `None` while the client waits for the server.
     since: Option<Instant>,
+}
+
+/// A streamed body of any type.
+trait Unread: Send + Sync {
+    /// Drops the body if its client has not read for `limit`. Returns whether it is left, and whether it may become overdue.
+    fn let_go(&self, limit: Duration) -> (bool, bool);
+}
+
+impl<B: Send> Unread for Mutex<Fetched<B>> {
+    fn let_go(&self, limit: Duration) -> (bool, bool) {
+        let mut stream = self.lock();
+        if stream.since.is_some_and(|since| since.elapsed() >= limit) {
+            stream.body = None;
+        }
+        (stream.body.is_some(), stream.body.is_some() && stream.since.is_some())
+    }
 }
 
 impl Activity {
@@ -65,18 +81,23 @@ impl Activity {
         Running { activity: self.clone(), patient: false }
     }
 
+    /// Since when the connection has no request; `None` while it has one.
+    pub fn quiet_since(&self) -> Option<Instant> {
+        let since = self.opened + Duration::from_millis(self.quiet_since.load(Ordering::Acquire));
+        (self.running.load(Ordering::Acquire) == 0).then_some(since)
+    }
+
     fn is_patient(&self) -> bool {
         self.patient.load(Ordering::Acquire) > 0
     }
 
     /// Returns once there has been no request for `time`. Causes no wakeups while requests run.
-    pub async fn idle(&self, time: Duration) {
+    async fn idle(&self, time: Duration) {
         loop {
-            if self.running.load(Ordering::Acquire) > 0 {
+            let Some(due) = self.quiet_since().map(|since| since + time) else {
                 self.quiet.notified().await;
                 continue;
-            }
-            let due = self.opened + Duration::from_millis(self.quiet_since.load(Ordering::Acquire)) + time;
+            };
             if due <= Instant::now() {
                 return;
             }
@@ -85,7 +106,7 @@ impl Activity {
     }
 
     /// Drops responses that are not read in time. Never returns.
-    pub async fn watch_streams(&self) {
+    async fn watch_streams(&self) {
         loop {
             if !self.armed.load(Ordering::Acquire) {
                 self.fetched.notified().await;
@@ -103,16 +124,39 @@ impl Activity {
     fn let_go(&self) -> bool {
         let mut waiting = false;
         self.streams.lock().retain(|stream| {
-            let Some(stream) = stream.upgrade() else { return false };
-            let mut stream = stream.lock();
-            match stream.since {
-                Some(since) if since.elapsed() >= self.limit => stream.body = None,
-                Some(_) => waiting = true,
-                None => {}
-            }
-            stream.body.is_some()
+            let (is_left, waits) = stream.upgrade().map_or((false, false), |stream| stream.let_go(self.limit));
+            waiting |= waits;
+            is_left
         });
         waiting
+    }
+
+    /// Drives a connection until it ends. After `end`, or after `idle` without a request, it calls `finish`, which lets
+    /// running requests complete. A client that ignores that has the limit for reading to disconnect.
+    pub async fn drive<C: Future>(
+        &self,
+        mut connection: Pin<&mut C>,
+        finish: impl FnOnce(Pin<&mut C>),
+        idle: Duration,
+        end: impl Future<Output = ()>,
+    ) -> Option<C::Output> {
+        let mut streams = std::pin::pin!(self.watch_streams());
+        tokio::select! {
+            ended = connection.as_mut() => return Some(ended),
+            () = end => {}
+            () = self.idle(idle) => {}
+            () = streams.as_mut() => {}
+        }
+        finish(connection.as_mut());
+        let ignored = async {
+            tokio::time::sleep(self.limit).await;
+            self.idle(self.limit).await;
+        };
+        tokio::select! {
+            ended = connection => Some(ended),
+            () = ignored => None,
+            () = streams => None,
+        }
     }
 
     fn handed_out(&self) {
@@ -151,20 +195,21 @@ impl Drop for Running {
 }
 
 /// The response body, with its request.
-pub struct Answer {
-    kind: Kind,
+pub struct Answer<B> {
+    kind: Kind<B>,
     running: Running,
 }
 
-enum Kind {
-    Whole(ResponseBody),
-    Stream(Arc<Mutex<Fetched>>),
+enum Kind<B> {
+    Whole(B),
+    Stream(Arc<Mutex<Fetched<B>>>),
 }
 
-impl Answer {
-    pub fn new(body: ResponseBody, running: Running) -> Self {
+impl<B: Send + 'static> Answer<B> {
+    /// A body that `is_whole` is handed out at once, so nothing has to watch it.
+    pub fn new(body: B, is_whole: bool, running: Running) -> Self {
         let activity = &running.activity;
-        if body.as_full().is_some() || running.patient {
+        if is_whole || running.patient {
             return Self { kind: Kind::Whole(body), running };
         }
         let stream = Arc::new(Mutex::new(Fetched { body: Some(body), since: None }));
@@ -172,20 +217,20 @@ impl Answer {
         if streams.len() == streams.capacity() {
             streams.retain(|stream| stream.strong_count() > 0);
         }
-        streams.push(Arc::downgrade(&stream));
+        streams.push(Arc::downgrade(&stream) as _);
         drop(streams);
         Self { kind: Kind::Stream(stream), running }
     }
 }
 
-impl Body for Answer {
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Answer<B> {
     type Data = Bytes;
     type Error = BoxError;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
         let stream = match &mut this.kind {
-            Kind::Whole(body) => return Pin::new(body).poll_frame(context),
+            Kind::Whole(body) => return Pin::new(body).poll_frame(context).map_err(Into::into),
             Kind::Stream(stream) => stream,
         };
         let mut stream = stream.lock();
@@ -193,7 +238,7 @@ impl Body for Answer {
         let Some(body) = &mut stream.body else {
             return Poll::Ready(Some(Err("the client did not read the response in time".into())));
         };
-        let frame = Pin::new(body).poll_frame(context);
+        let frame = Pin::new(body).poll_frame(context).map_err(Into::into);
         if matches!(frame, Poll::Ready(Some(Ok(_)))) {
             stream.since = Some(Instant::now());
             this.running.activity.handed_out();
@@ -204,7 +249,7 @@ impl Body for Answer {
     fn is_end_stream(&self) -> bool {
         match &self.kind {
             Kind::Whole(body) => body.is_end_stream(),
-            Kind::Stream(_) => false,
+            Kind::Stream(stream) => stream.lock().body.as_ref().is_some_and(Body::is_end_stream),
         }
     }
 

@@ -1,22 +1,20 @@
 //! Network connections and their limits: number, memory and time.
 
-mod stall;
-
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode};
+use component_base::http::{Activity, Answer, Places, Socket};
+use futures::FutureExt as _;
+use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
-
-use stall::{Activity, Answer, Socket};
 
 use crate::http::body::RequestBody;
 use crate::http::received::receive;
@@ -38,13 +36,15 @@ const PENDING_RESETS_MAX: usize = 20;
 const OWN_RESETS_MAX: usize = 100;
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the requests of a client may go on after its certificate is no longer trusted. One of them may be the cause.
+const REVOKED_GRACE: Duration = Duration::from_secs(5);
 /// How long shutdown waits for open requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The limits of connections.
 #[derive(Clone, Debug)]
 pub struct Bounds {
-    /// Maximum number of connections; further ones are closed at once.
+    /// Maximum number of connections. A further one replaces an idle one, or is closed at once.
     pub connections_max: usize,
     /// Timeout of the TLS handshake.
     pub handshake: Duration,
@@ -79,7 +79,7 @@ struct Shared {
 
 /// Serves HTTPS on `listener` until shutdown, then waits for open requests.
 pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds) {
-    let places = Arc::new(Semaphore::new(bounds.connections_max));
+    let places = Places::new(bounds.connections_max);
     let shared = Arc::new(Shared {
         acceptor: TlsAcceptor::from(server.config.tls.clone()),
         http1: http1(&bounds),
@@ -90,18 +90,15 @@ pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds) {
     let connections = TaskTracker::new();
     loop {
         let Some(accepted) = server.shutdown.race(listener.accept()).await else { break };
-        match (accepted, places.clone().try_acquire_owned()) {
-            (Ok((stream, _)), Ok(place)) => {
+        match accepted.map(|(stream, from)| (stream, from, places.take(shared.bounds.stall))) {
+            Ok((stream, from, Some(place))) => {
                 let shared = shared.clone();
-                connections.spawn(async move {
-                    shared.run(stream).await;
-                    drop(place);
-                });
+                connections.spawn(async move { place.hold(shared.run(stream, from.ip(), &place.activity)).await });
             }
             // Closed at once: a queue of waiting connections would block everyone else.
-            (Ok((_, from)), Err(_)) => tracing::warn!(%from, "too many connections; refusing another"),
+            Ok((_, from, None)) => tracing::warn!(%from, "too many connections; refusing another"),
             // Too many open files: the listener recovers when some are closed.
-            (Err(error), _) => {
+            Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -137,18 +134,20 @@ fn http2() -> http2::Builder<TokioExecutor> {
 }
 
 impl Shared {
-    async fn run(&self, stream: TcpStream) {
+    async fn run(&self, stream: TcpStream, from: IpAddr, activity: &Arc<Activity>) {
         // Send small responses without delay.
         let _ = stream.set_nodelay(true);
-        let activity = Activity::new(self.bounds.stall);
         let handshake = self.acceptor.accept(Socket::new(stream, activity.clone()));
         let Ok(Ok(stream)) = tokio::time::timeout(self.bounds.handshake, handshake).await else { return };
         let session = stream.get_ref().1;
-        let peer = Arc::new(Peer::network(session.peer_certificates().map(<[_]>::to_vec).unwrap_or_default()));
+        let peer = Arc::new(Peer::network(
+            from.to_canonical(),
+            session.peer_certificates().map(<[_]>::to_vec).unwrap_or_default(),
+        ));
         let is_http2 = session.alpn_protocol() == Some(b"h2");
-        let (server, active) = (self.server.clone(), activity.clone());
+        let (server, active, client) = (self.server.clone(), activity.clone(), peer.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let (server, peer, mut running) = (server.clone(), peer.clone(), active.begin());
+            let (server, peer, mut running) = (server.clone(), client.clone(), active.begin());
             async move {
                 let is_head = component_base::http::needs_empty_body(&request);
                 let (request, unread) =
@@ -163,16 +162,17 @@ impl Shared {
                 if response.extensions().get::<Patient>().is_some() {
                     running.be_patient(response.status() == StatusCode::SWITCHING_PROTOCOLS);
                 }
-                Ok::<Response<Answer>, Infallible>(response.map(|body| Answer::new(body, running)))
+                let is_whole = response.body().as_full().is_some();
+                Ok::<_, Infallible>(response.map(|body| Answer::new(body, is_whole, running)))
             }
         });
         // The handshake has determined the protocol, so there is no need to wait for the client's first bytes.
         let ended = if is_http2 {
             let connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
-            self.drive(connection, http2::Connection::graceful_shutdown, &activity).await
+            self.drive(connection, http2::Connection::graceful_shutdown, activity, &peer).await
         } else {
             let connection = pin!(self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades());
-            self.drive(connection, http1::UpgradeableConnection::graceful_shutdown, &activity).await
+            self.drive(connection, http1::UpgradeableConnection::graceful_shutdown, activity, &peer).await
         };
         if let Err(error) = ended {
             tracing::debug!(%error, "connection failed");
@@ -180,28 +180,24 @@ impl Shared {
     }
 
     /// Serves requests until the client disconnects, or until shutdown or the idle timeout, after which running
-    /// requests may finish.
+    /// requests may finish. The watches of a client whose certificate is revoked do not.
     async fn drive<C: Future<Output = hyper::Result<()>>>(
         &self,
-        mut connection: Pin<&mut C>,
+        connection: Pin<&mut C>,
         finish: impl Fn(Pin<&mut C>),
         activity: &Activity,
+        peer: &Peer,
     ) -> hyper::Result<()> {
-        let mut streams = pin!(activity.watch_streams());
-        let reason = async {
+        let revoked = self.server.config.client_authorities.clients.until_refused(peer.certificates()).shared();
+        let end = async {
             tokio::select! {
                 () = self.server.shutdown.triggered() => {}
-                () = activity.idle(self.bounds.idle) => {}
+                () = revoked.clone() => peer.forget(),
             }
         };
         tokio::select! {
-            ended = connection.as_mut() => return ended,
-            () = reason => finish(connection.as_mut()),
-            () = streams.as_mut() => {}
-        }
-        tokio::select! {
-            ended = connection => ended,
-            () = streams => Ok(()),
+            ended = activity.drive(connection, finish, self.bounds.idle, end) => ended.unwrap_or(Ok(())),
+            () = revoked.clone().then(|()| tokio::time::sleep(REVOKED_GRACE)) => Ok(()),
         }
     }
 }

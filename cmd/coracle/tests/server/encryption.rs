@@ -1,0 +1,107 @@
+//! Secrets are encrypted in the store and in snapshots.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, ListParams, PostParams};
+use serde_json::json;
+
+use crate::released::unpacked;
+use crate::running::{CONFIG, Server, coracle};
+
+/// The value, and what JSON and protobuf make of it.
+const CANARY: [&str; 2] = ["the-canary-sings-here", "dGhlLWNhbmFyeS1zaW5ncy1oZXJl"];
+
+fn run(folder: &Path, words: &[&str]) -> String {
+    let output = coracle(folder, words).arg("--kubeconfig=kubeconfig").output().unwrap();
+    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+async fn create_canary(client: &client::Client) {
+    let secret = json!({ "metadata": { "name": "canary" }, "stringData": { "key": CANARY[0] } });
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), "default");
+    secrets.create(&PostParams::default(), &serde_json::from_value(secret).unwrap()).await.unwrap();
+}
+
+async fn all_data(client: &client::Client) -> BTreeMap<String, String> {
+    let secrets = Api::<Secret>::all(client.clone()).list(&ListParams::default()).await.unwrap();
+    let entry =
+        |Secret { metadata, data, .. }| (format!("{:?}/{:?}", metadata.namespace, metadata.name), format!("{data:?}"));
+    secrets.into_iter().map(entry).collect()
+}
+
+/// The files below a folder that have the canary. Snapshots are unpacked.
+fn files_with_canary(folder: &Path) -> Vec<String> {
+    let has_canary = |bytes: &[u8]| CANARY.iter().any(|text| String::from_utf8_lossy(bytes).contains(text));
+    let mut found = Vec::new();
+    for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(files_with_canary(&path));
+        }
+        let Ok(bytes) = std::fs::read(&path) else { continue };
+        let records = backup::archive::read(&bytes[..]).into_iter().flat_map(|archive| archive.state.range(b"", None));
+        if has_canary(&bytes) || records.into_iter().any(|record| has_canary(record.body())) {
+            found.push(path.display().to_string());
+        }
+    }
+    found
+}
+
+#[tokio::test]
+async fn a_new_cluster_writes_no_secret_in_plain_text() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let (folder, data) = (folder.path(), folder.path().join("data"));
+    std::fs::write(folder.join(CONFIG), "").unwrap();
+    let mut server = Server::start(folder, &data);
+    let client = server.client(folder).await;
+    create_canary(&client).await;
+    let before = all_data(&client).await;
+    run(folder, &["snapshot", "save", "--data-dir=data"]);
+    assert_eq!(files_with_canary(folder), [""; 0]);
+
+    drop(server);
+    let snapshot = std::fs::read_dir(data.join("snapshots")).unwrap().next().unwrap().unwrap().path();
+    let restoring = coracle(folder, &["snapshot", "restore", "--data-dir=restored"]).arg(snapshot).status();
+    assert!(restoring.unwrap().success());
+    let mut server = Server::start(folder, &folder.join("restored"));
+    assert_eq!(all_data(&server.client(folder).await).await, before);
+    assert_eq!(files_with_canary(folder), [""; 0]);
+}
+
+#[tokio::test]
+async fn the_secrets_of_a_release_are_encrypted_and_survive_kills_during_rotations() {
+    let folder = unpacked("v1-93dd8ba.tar.zst");
+    let (folder, data) = (folder.path(), folder.path().join("data"));
+    let mut server = Server::start(folder, &data);
+    let client = server.client(folder).await;
+    create_canary(&client).await;
+    let before = all_data(&client).await;
+    // Thirty of a user, the join tokens, and the canary.
+    assert_eq!(before.len(), 32);
+    assert!(run(folder, &["secrets-encrypt", "status"]).contains("Secrets are not encrypted"));
+    assert_ne!(files_with_canary(folder), [""; 0]);
+
+    run(folder, &["secrets-encrypt", "enable"]);
+    assert_eq!(files_with_canary(folder), [""; 0]);
+    assert_eq!(all_data(&client).await, before);
+
+    // The server dies after this many Secrets have their new key.
+    for rewritten in [1, 15, 32] {
+        use futures::StreamExt as _;
+        let secrets = Api::<Secret>::all(server.client(folder).await);
+        let version = secrets.list(&ListParams::default()).await.unwrap().metadata.resource_version.unwrap();
+        let changes = secrets.watch(&kube::api::WatchParams::default(), &version).await.unwrap();
+        let mut rotating =
+            coracle(folder, &["secrets-encrypt", "rotate-keys", "--kubeconfig=kubeconfig"]).spawn().unwrap();
+        assert_eq!(changes.take(rewritten).count().await, rewritten);
+        drop(server);
+        rotating.kill().and_then(|()| rotating.wait()).unwrap();
+        server = Server::start(folder, &data);
+        assert_eq!(all_data(&server.client(folder).await).await, before, "killed after {rewritten}");
+    }
+    run(folder, &["secrets-encrypt", "rotate-keys"]);
+    assert!(run(folder, &["secrets-encrypt", "status"]).contains("32 of 32"));
+    assert_eq!(files_with_canary(folder), [""; 0]);
+}

@@ -1,0 +1,108 @@
+//! EventRateLimit, off by default: token buckets for the writes of Events.
+
+use std::collections::HashMap;
+use std::num::NonZeroU32;
+use std::time::Instant;
+
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::{ApiError, ApiResult};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{Attributes, Plugin};
+
+/// The plugin's `Configuration`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EventLimits {
+    limits: Vec<Limit>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct Limit {
+    #[serde(rename = "type")]
+    scope: Scope,
+    qps: NonZeroU32,
+    burst: NonZeroU32,
+    /// The number of buckets; 0 means upstream's default.
+    #[serde(default)]
+    cache_size: usize,
+}
+
+const BUCKETS: usize = 4096;
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+enum Scope {
+    Server,
+    Namespace,
+    User,
+    SourceAndObject,
+}
+
+/// The tokens of each key, and when they were counted.
+type Buckets = HashMap<String, (f64, Instant)>;
+
+pub struct EventRateLimit(Vec<(Limit, Mutex<Buckets>)>);
+
+impl EventRateLimit {
+    pub fn new(settings: EventLimits) -> Self {
+        Self(settings.limits.into_iter().map(|limit| (limit, Mutex::default())).collect())
+    }
+}
+
+impl Limit {
+    fn key(&self, a: &Attributes<'_>, event: &Value) -> String {
+        const PARTS: [&str; 6] = [
+            "source/component",
+            "source/host",
+            "involvedObject/kind",
+            "involvedObject/namespace",
+            "involvedObject/name",
+            "involvedObject/uid",
+        ];
+        match self.scope {
+            Scope::Server => String::new(),
+            Scope::Namespace => a.namespace.to_owned(),
+            Scope::User => a.user.name.clone(),
+            Scope::SourceAndObject => PARTS.map(|part| event.str_at(part)).concat(),
+        }
+    }
+
+    /// Takes a token; false if there is none.
+    fn take(&self, buckets: &mut Buckets, key: &str) -> bool {
+        let (now, burst) = (Instant::now(), f64::from(self.burst.get()));
+        if !buckets.contains_key(key) && buckets.len() >= if self.cache_size == 0 { BUCKETS } else { self.cache_size } {
+            let oldest = buckets.iter().min_by_key(|(_, (_, counted))| *counted).map(|(key, _)| key.clone());
+            buckets.remove(&oldest.unwrap_or_default());
+        }
+        let (tokens, counted) = buckets.entry(key.to_owned()).or_insert((burst, now));
+        *tokens = burst.min(*tokens + (now - *counted).as_secs_f64() * f64::from(self.qps.get()));
+        *counted = now;
+        let has_one = *tokens >= 1.0;
+        *tokens -= f64::from(u8::from(has_one));
+        has_one
+    }
+}
+
+impl Plugin for EventRateLimit {
+    fn name(&self) -> &'static str {
+        "EventRateLimit"
+    }
+
+    fn validate(&self, a: &Attributes<'_>, object: Option<&Value>, _: Option<&Value>) -> ApiResult<()> {
+        let is_event = a.is("", "events") || a.is("events.k8s.io", "events");
+        let Some(event) = object.filter(|_| is_event && !a.dry_run) else { return Ok(()) };
+        for (limit, buckets) in &self.0 {
+            let key = limit.key(a, event);
+            if !limit.take(&mut buckets.lock(), &key) {
+                return Err(ApiError::too_many_requests(
+                    format!("limit reached on type {:?} for key {key}", limit.scope),
+                    0,
+                ));
+            }
+        }
+        Ok(())
+    }
+}

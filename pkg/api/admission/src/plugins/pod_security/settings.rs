@@ -1,0 +1,68 @@
+//! `PodSecurityConfiguration`: the levels of namespaces without labels, and exemptions.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::level::{PREFIX, Policy};
+
+const MODES: [&str; 6] = ["enforce", "enforce-version", "audit", "audit-version", "warn", "warn-version"];
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(try_from = "File")]
+pub struct PodSecuritySettings {
+    pub(super) defaults: Policy,
+    pub(super) exemptions: Exemptions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct File {
+    defaults: BTreeMap<String, String>,
+    exemptions: Exemptions,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Exemptions {
+    usernames: Vec<String>,
+    runtime_classes: Vec<String>,
+    namespaces: Vec<String>,
+}
+
+impl Exemptions {
+    /// The first exemption that applies, by its name in audit events.
+    pub fn reason(&self, namespace: &str, user: &str, runtime_class: &str) -> Option<&'static str> {
+        let all = [
+            ("namespace", &self.namespaces, namespace),
+            ("user", &self.usernames, user),
+            ("runtimeClass", &self.runtime_classes, runtime_class),
+        ];
+        let found = all.into_iter().find(|(_, exempt, name)| !name.is_empty() && exempt.iter().any(|one| one == name));
+        found.map(|(reason, ..)| reason)
+    }
+}
+
+impl TryFrom<File> for PodSecuritySettings {
+    type Error = String;
+
+    fn try_from(File { defaults, exemptions }: File) -> Result<Self, String> {
+        if let Some(unknown) = defaults.keys().find(|mode| !MODES.contains(&mode.as_str())) {
+            return Err(format!("defaults.{unknown}: unknown field, expected one of {}", MODES.join(", ")));
+        }
+        let labels: Map<String, Value> =
+            defaults.into_iter().map(|(mode, value)| (format!("{PREFIX}{mode}"), value.into())).collect();
+        // One at a time: unlike a label, the default for `enforce` does not imply one for `warn`.
+        let mut defaults = Policy::default();
+        for label in labels {
+            let is_enforce = label.0.ends_with("/enforce");
+            let (read, errors) = defaults.with(Some(&Map::from_iter([label])));
+            if let Some((label, value, why)) = errors.first() {
+                return Err(format!("defaults.{}: Invalid value: {value:?}: {why}", label.trim_start_matches(PREFIX)));
+            }
+            defaults = Policy { warn: if is_enforce { defaults.warn } else { read.warn }, ..read };
+        }
+        Ok(Self { defaults, exemptions })
+    }
+}

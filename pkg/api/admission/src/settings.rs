@@ -1,0 +1,116 @@
+//! The administrator's choices: which plugins run, and their settings from an `AdmissionConfiguration` file.
+
+use std::path::{Path, PathBuf};
+
+use apimachinery::decode::{ContentType, decode};
+use apimachinery::meta::{ObjectExt as _, object_mut};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::plugins::{DefaultTolerationSeconds, EventLimits, PodSecuritySettings};
+
+pub const MUTATING_POLICIES: &str = "MutatingAdmissionPolicy";
+pub const VALIDATING_POLICIES: &str = "ValidatingAdmissionPolicy";
+pub const MUTATING_WEBHOOKS: &str = "MutatingAdmissionWebhook";
+pub const VALIDATING_WEBHOOKS: &str = "ValidatingAdmissionWebhook";
+
+/// The plugins that run only when they are enabled.
+pub const OPTIONAL: [&str; 3] = ["AlwaysPullImages", "DenyServiceExternalIPs", "EventRateLimit"];
+
+#[derive(Clone, Default)]
+pub struct Settings {
+    pub enabled: Vec<String>,
+    pub disabled: Vec<String>,
+    pub tolerations: DefaultTolerationSeconds,
+    pub pod_security: PodSecuritySettings,
+    pub event_limits: Option<EventLimits>,
+}
+
+/// Why the settings cannot be applied. A server does not start with them: each one may be a protection.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error("{}: {why}", path.display())]
+    File { path: PathBuf, why: String },
+    #[error("Coracle has no admission plugin {name:?}; it has {}", known.join(", "))]
+    Unknown { name: String, known: Vec<&'static str> },
+    #[error("the admission plugin {0} is both enabled and disabled")]
+    Overlap(String),
+    #[error("the admission plugin EventRateLimit needs its limits in --admission-control-config-file")]
+    NoEventLimits,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    plugins: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    name: String,
+    path: Option<PathBuf>,
+    configuration: Option<Value>,
+}
+
+impl Settings {
+    /// Takes the settings of plugins from an `AdmissionConfiguration`.
+    pub fn read_file(&mut self, path: &Path) -> Result<(), SettingsError> {
+        let failed = |why: String| SettingsError::File { path: path.to_owned(), why };
+        let File { plugins } = typed(document(path)?, "AdmissionConfiguration").map_err(failed)?;
+        for Entry { name, path: own, configuration } in plugins {
+            let settings = match (configuration, own) {
+                (Some(settings), _) => settings,
+                (None, Some(own)) => document(&path.parent().unwrap_or(path).join(own))?,
+                (None, None) => continue,
+            };
+            let read = match name.as_str() {
+                "PodSecurity" => typed(settings, "PodSecurityConfiguration").map(|read| self.pod_security = read),
+                "EventRateLimit" => typed(settings, "Configuration").map(|read| self.event_limits = Some(read)),
+                _ => Err("Coracle takes settings only for PodSecurity and EventRateLimit".to_owned()),
+            };
+            read.map_err(|why| failed(format!("plugin {name}: {why}")))?;
+        }
+        Ok(())
+    }
+
+    /// Checks the names against those of the plugins that run by default.
+    pub(crate) fn check(&self, mut known: Vec<&'static str>) -> Result<(), SettingsError> {
+        known.extend([MUTATING_POLICIES, MUTATING_WEBHOOKS, VALIDATING_POLICIES, VALIDATING_WEBHOOKS]);
+        if let Some(name) = self.enabled.iter().chain(&self.disabled).find(|name| !known.contains(&name.as_str())) {
+            known.sort_unstable();
+            return Err(SettingsError::Unknown { name: name.clone(), known });
+        }
+        if let Some(name) = self.enabled.iter().find(|name| self.disabled.contains(name)) {
+            return Err(SettingsError::Overlap(name.clone()));
+        }
+        if self.runs("EventRateLimit") && self.event_limits.is_none() {
+            Err(SettingsError::NoEventLimits)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub fn runs(&self, plugin: &str) -> bool {
+        let is_in = |names: &[String]| names.iter().any(|name| name == plugin);
+        !is_in(&self.disabled) && (is_in(&self.enabled) || !OPTIONAL.contains(&plugin))
+    }
+}
+
+fn document(path: &Path) -> Result<Value, SettingsError> {
+    let failed = |why: String| SettingsError::File { path: path.to_owned(), why };
+    let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
+    decode(&bytes, ContentType::Yaml).map(|decoded| decoded.object).map_err(|error| failed(error.to_string()))
+}
+
+fn typed<T: DeserializeOwned>(mut document: Value, kind: &str) -> Result<T, String> {
+    if document.kind() != kind {
+        return Err(format!("kind must be {kind}, not {:?}", document.kind()));
+    }
+    object_mut(&mut document)
+        .retain(|field, value| !matches!(field.as_str(), "kind" | "apiVersion") && !value.is_null());
+    apimachinery::tree::typed(&document)
+        .map_err(|error| error.to_string().split(" at line ").next().unwrap_or_default().to_owned())
+}

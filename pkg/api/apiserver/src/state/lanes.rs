@@ -1,0 +1,73 @@
+//! The shared state of the slow lane; `requests::isolation` decides who takes it.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use apimachinery::size::WEIGHT_MAX;
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
+
+/// The memory for large bodies that are arriving or wait for their turn.
+const BUFFERED_MAX: usize = 64 << 20;
+/// How long requests stay in the slow lane after one of their kind was slow.
+const REMEMBERED: Duration = Duration::from_secs(60);
+const REMEMBERED_MAX: usize = 4096;
+/// The scheduling priority of the slow lane, as a `nice` value. On Linux it belongs to a thread.
+const NICE: i32 = 10;
+
+/// Half of the processors at most. It starts with the first expensive request; `None` if that failed.
+pub static SLOW_LANE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+    let threads = std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2));
+    // The lane works with any priority.
+    let step_back = || _ = rustix::process::setpriority_process(None, NICE);
+    let built =
+        Builder::new_multi_thread().worker_threads(threads).thread_name("slow-lane").on_thread_start(step_back).build();
+    built.inspect_err(|error| tracing::error!(%error, "cannot start the threads for expensive requests")).ok()
+});
+
+/// User, verb and resource.
+pub type RequestKind = (String, &'static str, String);
+
+pub struct Lanes {
+    /// Bytes of large bodies.
+    pub buffers: Semaphore,
+    /// The weight of the objects that heavy requests work on. Each makes a few copies.
+    pub trees: Arc<Semaphore>,
+    /// Until when each kind of request counts as slow.
+    slow: Mutex<HashMap<RequestKind, Instant>>,
+    has_slow: AtomicBool,
+}
+
+impl Default for Lanes {
+    fn default() -> Self {
+        Self {
+            buffers: Semaphore::new(BUFFERED_MAX),
+            trees: Arc::new(Semaphore::new(WEIGHT_MAX)),
+            slow: Mutex::default(),
+            has_slow: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Lanes {
+    pub fn is_slow(&self, kind: impl FnOnce() -> RequestKind) -> bool {
+        if !self.has_slow.load(Ordering::Relaxed) {
+            return false;
+        }
+        let (mut slow, now) = (self.slow.lock(), Instant::now());
+        slow.retain(|_, until| *until > now);
+        self.has_slow.store(!slow.is_empty(), Ordering::Relaxed);
+        slow.contains_key(&kind())
+    }
+
+    pub fn note_slow(&self, kind: RequestKind) {
+        let mut slow = self.slow.lock();
+        if slow.len() < REMEMBERED_MAX {
+            slow.insert(kind, Instant::now() + REMEMBERED);
+        }
+        self.has_slow.store(true, Ordering::Relaxed);
+    }
+}

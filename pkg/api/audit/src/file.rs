@@ -1,0 +1,133 @@
+//! The log file: one event on each line. A full file is renamed to `NAME-TIME.EXTENSION`, as upstream does it.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
+
+const TIME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
+
+/// When files are renamed and removed. Zero means no limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Rotation {
+    pub bytes_max: u64,
+    pub backups_max: usize,
+    pub days_max: u32,
+}
+
+pub struct LogFile {
+    /// `-` stands for standard output.
+    path: PathBuf,
+    rotation: Rotation,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The file and its length; `None` after an error.
+    open: Option<(File, u64)>,
+    is_failing: bool,
+}
+
+impl LogFile {
+    pub fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
+        let log = Self { path: path.to_owned(), rotation, state: Mutex::default() };
+        if !log.is_stdout() {
+            log.state.lock().open = Some(log.create()?);
+        }
+        Ok(log)
+    }
+
+    fn is_stdout(&self) -> bool {
+        self.path == Path::new("-")
+    }
+
+    fn folder(&self) -> &Path {
+        self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    }
+
+    fn create(&self) -> io::Result<(File, u64)> {
+        DirBuilder::new().recursive(true).mode(0o700).create(self.folder())?;
+        let file = File::options().append(true).create(true).mode(0o600).open(&self.path)?;
+        let length = file.metadata()?.len();
+        Ok((file, length))
+    }
+
+    /// Returns false if the event was not written.
+    pub(crate) fn append(&self, event: &str) -> bool {
+        let mut state = self.state.lock();
+        let written = self.write(&mut state.open, format!("{event}\n").as_bytes());
+        match (&written, std::mem::replace(&mut state.is_failing, written.is_err())) {
+            (Err(error), false) => tracing::error!(file = %self.path.display(), %error, "cannot write the audit log"),
+            (Ok(()), true) => tracing::info!("writing the audit log works again"),
+            _ => {}
+        }
+        written.is_ok()
+    }
+
+    fn write(&self, open: &mut Option<(File, u64)>, line: &[u8]) -> io::Result<()> {
+        if self.is_stdout() {
+            return io::stdout().write_all(line);
+        }
+        let (mut file, mut length) = open.take().map_or_else(|| self.create(), Ok)?;
+        if self.rotation.bytes_max > 0 && length > 0 && length + line.len() as u64 > self.rotation.bytes_max {
+            self.rotate(Timestamp::now())?;
+            (file, length) = self.create()?;
+        }
+        if let Err(error) = file.write_all(line) {
+            // Half a line would spoil the next one.
+            let _ = file.set_len(length);
+            return Err(error);
+        }
+        *open = Some((file, length + line.len() as u64));
+        Ok(())
+    }
+
+    /// Renames the file, and removes the backups beyond the limits.
+    fn rotate(&self, now: Timestamp) -> io::Result<()> {
+        let start = format!("{}-", self.path.file_stem().unwrap_or_default().display());
+        let end = self.path.extension().map(|extension| format!(".{}", extension.display())).unwrap_or_default();
+        fs::rename(&self.path, self.folder().join(format!("{start}{}{end}", now.strftime(TIME))))?;
+        let time_of = |name: &str| {
+            let time = DateTime::strptime(TIME, name.strip_prefix(&start)?.strip_suffix(&end)?).ok()?;
+            TimeZone::UTC.to_timestamp(time).ok()
+        };
+        let files = fs::read_dir(self.folder())?.flatten();
+        let mut backups: Vec<_> =
+            files.filter_map(|file| Some((time_of(file.file_name().to_str()?)?, file.path()))).collect();
+        backups.sort_unstable_by(|a, b| b.cmp(a));
+        let Rotation { backups_max, days_max, .. } = self.rotation;
+        let age_max = SignedDuration::from_hours(24 * i64::from(days_max));
+        for (newer, (time, path)) in backups.into_iter().enumerate() {
+            if (backups_max > 0 && newer >= backups_max) || (days_max > 0 && now.duration_since(time) > age_max) {
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_files_are_renamed_and_old_ones_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let old = ["audit-2020-01-01T00-00-00.000.log", "audit-notes.log"];
+        old.iter().for_each(|name| fs::write(folder.path().join(name), "").unwrap());
+        let path = folder.path().join("audit.log");
+        let log = LogFile::open(&path, Rotation { bytes_max: 10, backups_max: 5, days_max: 30 }).unwrap();
+        assert!(["1234", "5678", "9"].iter().all(|event| log.append(event)));
+        let read = |file: io::Result<fs::DirEntry>| fs::read_to_string(file.unwrap().path()).unwrap();
+        let mut texts: Vec<String> = fs::read_dir(folder.path()).unwrap().map(read).collect();
+        texts.sort();
+        assert_eq!(texts, ["", "1234\n5678\n", "9\n"]);
+        assert!(folder.path().join(old[1]).exists());
+    }
+}

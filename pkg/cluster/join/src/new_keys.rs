@@ -1,0 +1,87 @@
+//! An agent follows when the servers replace certificates or authorities: see [`KEYS_WANTED`].
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use auth::bootstrap::joining::CONFIG_PATH;
+use client::{Client, Informers, Scope, raw};
+use component_base::Shutdown;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, Patch, PatchParams};
+use pki::{Identity, Roots};
+use serde_json::json;
+
+use crate::cluster_client::ClusterClient;
+use crate::error::Error;
+use crate::node_certificate::NodeCertificate;
+use crate::protocol::{ClusterInfo, KEYS_KNOWN, KEYS_WANTED};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub struct NewKeys {
+    pub client: Client,
+    pub cluster: ClusterClient,
+    pub info_file: PathBuf,
+    /// The authorities of the kubelet's clients.
+    pub clients: Roots,
+    /// The node's two certificates, with the identities that present them.
+    pub own: (NodeCertificate, Identity),
+    pub serving: (NodeCertificate, Identity),
+}
+
+impl NewKeys {
+    pub fn trust(&self, info: &ClusterInfo) -> Result<(), Error> {
+        self.clients.replace(pki::tls::certs_from_pem(info.client_ca.as_bytes())?, &info.admin_epoch)?;
+        self.cluster.follow(info)
+    }
+
+    pub async fn follow(self, shutdown: Shutdown) -> Result<(), Error> {
+        let name = &self.own.0.node;
+        let nodes = Informers::new(self.client.clone(), shutdown).get::<Node>(Scope::object("", name));
+        let mut changes = nodes.subscribe();
+        // The informer shows the own annotation only a moment after it was written.
+        let mut followed = None;
+        while changes.next().await.is_some() {
+            let Some(node) = nodes.store().get("", name) else { continue };
+            let annotation = |key: &str| node.metadata.annotations.as_ref()?.get(key).cloned();
+            let Some(wanted) = annotation(KEYS_WANTED).filter(|wanted| annotation(KEYS_KNOWN).as_ref() != Some(wanted))
+            else {
+                followed = None;
+                continue;
+            };
+            while followed.as_ref() != Some(&wanted)
+                && let Err(error) = self.renew(&wanted).await
+            {
+                if client::should_log("following the keys") {
+                    tracing::warn!(error = error.to_string(), "cannot follow the new keys of the cluster yet");
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            followed = Some(wanted);
+        }
+        Ok(())
+    }
+
+    async fn renew(&self, generation: &str) -> Result<(), Error> {
+        let text = raw::get(&self.client, CONFIG_PATH).await?;
+        let info: ClusterInfo =
+            serde_json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })?;
+        pki::write_private(&self.info_file, &serde_json::to_vec(&info)?)?;
+        self.trust(&info)?;
+        for ((certificate, identity), authorities) in [(&self.own, &info.client_ca), (&self.serving, &info.server_ca)] {
+            let leaf = certificate.request(&self.client).await?;
+            // The controller that signs learns of a new authority a moment after its server.
+            if !pki::inspect::is_signed_by(&leaf.cert, &pki::tls::certs_from_pem(authorities.as_bytes())?[0]) {
+                return Err(Error::IssuedCertificate);
+            }
+            identity.replace(&leaf)?;
+        }
+        // Open connections keep the old certificate until they close.
+        self.cluster.servers().reconnect();
+        let patch = Patch::Merge(json!({ "metadata": { "annotations": { KEYS_KNOWN: generation } } }));
+        Api::<Node>::all(self.client.clone()).patch(&self.own.0.node, &PatchParams::default(), &patch).await?;
+        tracing::info!(generation, "this node follows the new keys of the cluster");
+        Ok(())
+    }
+}

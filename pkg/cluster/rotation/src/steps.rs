@@ -1,0 +1,132 @@
+//! The steps of each operation.
+
+use client::Client;
+use pki::KeySet;
+
+use crate::server::{Message, Server};
+use crate::{Error, Operation, agents};
+
+const RETRY: &str = "they follow by themselves when they return";
+const RETRY_OR_FORCE: &str =
+    "the old authorities are still trusted. Run the command again when these nodes are back, or with --force";
+
+/// An operation in progress.
+pub(crate) struct Run<'a> {
+    server: &'a Server,
+    admin: Client,
+    /// All servers have them.
+    keys: KeySet,
+    done: &'a (dyn Fn(&str) + Send + Sync),
+}
+
+impl<'a> Run<'a> {
+    /// Checks that all servers answer, and completes a step that only some have taken.
+    pub async fn begin(
+        server: &'a Server,
+        admin: Client,
+        done: &'a (dyn Fn(&str) + Send + Sync),
+    ) -> Result<Self, Error> {
+        server.storage.read_barrier().await?;
+        let all: Vec<KeySet> = server.all_keys().await.into_iter().collect::<Result<_, _>>()?;
+        let keys = all.into_iter().max_by_key(KeySet::generation).unwrap_or_else(|| server.pki.keys());
+        let run = Self { server, admin, keys, done };
+        run.tell_all(&Message::Install(run.keys.clone())).await?;
+        Ok(run)
+    }
+
+    /// One server after the other, so that the first one decides between two commands at once.
+    async fn tell_all(&self, message: &Message) -> Result<(), Error> {
+        for member in self.server.members().await {
+            self.server.ask::<()>(&member, message).await?;
+        }
+        Ok(())
+    }
+
+    async fn step(
+        &mut self,
+        text: &str,
+        step: impl FnOnce(&mut KeySet) -> Result<(), pki::Error>,
+    ) -> Result<(), Error> {
+        let next = self.keys.after(step)?;
+        self.tell_all(&Message::Check(next.clone())).await?;
+        self.tell_all(&Message::Install(next.clone())).await?;
+        self.keys = next;
+        (self.done)(text);
+        Ok(())
+    }
+
+    /// Has the agents take the current authorities and get new certificates. Without a `remedy`, some may stay behind.
+    async fn move_agents(&self, text: &str, remedy: Option<&'static str>) -> Result<(), Error> {
+        let servers: Vec<String> = self.server.members().await.into_iter().map(|member| member.name).collect();
+        match (agents::follow(&self.admin, self.keys.generation(), &servers).await?, remedy) {
+            (names, _) if names.is_empty() => (self.done)(text),
+            (names, Some(remedy)) => return Err(Error::Agents { names, remedy }),
+            (names, None) => (self.done)(&format!("{text}, except on {}", names.join(", "))),
+        }
+        Ok(())
+    }
+
+    pub async fn perform(mut self, operation: Operation) -> Result<(), Error> {
+        match operation {
+            Operation::RotateCertificates => {
+                self.step("the servers have new certificates", KeySet::renew_leaves).await?;
+                self.move_agents("the agents have new certificates", Some(RETRY)).await
+            }
+            Operation::RotateAuthorities { force } => self.rotate_authorities(force).await,
+            Operation::RevokeAdmin => {
+                self.step("the servers refuse the old kubeconfigs and have written new ones", KeySet::revoke_admin)
+                    .await?;
+                self.move_agents("the agents refuse the old kubeconfigs", Some(RETRY)).await
+            }
+            Operation::RotateServiceAccountKey => {
+                self.step("all servers know the new key", KeySet::prepare_service_key).await?;
+                self.step("the new key signs tokens; those of earlier keys are still valid", KeySet::switch_service_key)
+                    .await
+            }
+            Operation::RetireServiceAccountKeys => {
+                self.step("tokens of earlier keys are refused", KeySet::retire_service_keys).await
+            }
+            Operation::EnableEncryption if self.keys.secrets_key().is_some() => self.encrypt_anew().await,
+            Operation::RotateEncryptionKeys if self.keys.secrets_key().is_none() => Err(Error::NotEncrypted),
+            Operation::EnableEncryption | Operation::RotateEncryptionKeys => self.use_new_secrets_key().await,
+        }
+    }
+
+    async fn rotate_authorities(&mut self, force: bool) -> Result<(), Error> {
+        if !self.keys.has_previous_authorities() {
+            if !self.keys.has_next_authorities() {
+                self.step("all servers trust the new authorities", KeySet::prepare_authorities).await?;
+            }
+            self.step("the new authorities sign, and the servers have new certificates", KeySet::switch_authorities)
+                .await?;
+        }
+        self.move_agents("the agents have new certificates", (!force).then_some(RETRY_OR_FORCE)).await?;
+        self.step("the servers no longer trust the old authorities", KeySet::retire_authorities).await?;
+        self.move_agents("the agents no longer trust the old authorities", (!force).then_some(RETRY)).await
+    }
+
+    async fn use_new_secrets_key(&mut self) -> Result<(), Error> {
+        if !self.keys.has_next_secrets_key() {
+            let own = self.server.pki.newest_own_key()?;
+            match (self.keys.secrets_key(), &own) {
+                (Some((_, true)), None) => return Err(Error::NoKeyFile),
+                (Some((id, _)), Some(own)) if id == own.id() => {
+                    let is_finished = self.server.storage.encrypted_by_key().keys().all(|used| used == id);
+                    return if is_finished { Err(Error::NoNewKey) } else { self.encrypt_anew().await };
+                }
+                _ => {
+                    self.step("all servers can read the new key", |keys| keys.prepare_secrets_key(own.as_ref())).await?
+                }
+            }
+        }
+        self.step("the new key encrypts", KeySet::switch_secrets_key).await?;
+        self.encrypt_anew().await
+    }
+
+    async fn encrypt_anew(&mut self) -> Result<(), Error> {
+        self.server.storage.encrypt_anew().await?;
+        (self.done)("all Secrets are encrypted with it");
+        self.tell_all(&Message::EraseHistory).await?;
+        self.step("the stores have erased their earlier versions", KeySet::retire_secrets_keys).await
+    }
+}

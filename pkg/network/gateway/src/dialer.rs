@@ -1,0 +1,133 @@
+//! Opens connections to endpoints and to authentication services.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use client::Store;
+use families::HasFamily as _;
+use futures::future::BoxFuture;
+use http::Uri;
+use hyper_util::rt::TokioIo;
+use ipnet::IpNet;
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::connection::watch_over;
+use crate::types::Node;
+
+/// The kernel would repeat its first packet after this time. An attempt at another endpoint has better chances.
+const DEFAULT_LIMIT: Duration = Duration::from_secs(1);
+const OUTSIDE_LIMIT: Duration = Duration::from_secs(5);
+
+tokio::task_local! {
+    /// The route's own time for connecting. The pool of connections passes only an address on to the dialer.
+    pub static CONNECT_LIMIT: Option<Duration>;
+}
+
+pub fn connect_limit() -> Duration {
+    CONNECT_LIMIT.try_with(|limit| *limit).ok().flatten().unwrap_or(DEFAULT_LIMIT)
+}
+
+/// What tells the gateway's connections from others of its node, so that network policies can judge them: they come from
+/// the address of the node's bridge, and have a mark.
+#[derive(Default)]
+pub struct Identity {
+    pub node: String,
+    /// The ranges of all pods; none if another CNI plugin enforces the policies.
+    pub pod_ranges: Vec<IpNet>,
+    pub servers: OnceLock<Store<Node>>,
+}
+
+impl Identity {
+    fn give_to(&self, socket: &TcpSocket, to: IpAddr) -> io::Result<()> {
+        if !self.pod_ranges.iter().any(|range| range.contains(&to)) {
+            return Ok(());
+        }
+        socket2::SockRef::from(socket).set_mark(nft::GATEWAY_MARK)?;
+        let node = self.servers.get().and_then(|servers| servers.get("", &self.node));
+        if let Some(range) =
+            node.iter().flat_map(|node| &node.spec.pod_cidrs).find(|range| range.family() == to.family())
+        {
+            // Until the bridge has that address, the request counts as one of the node.
+            let _ = socket.bind((families::address_at(range, 1), 0).into());
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone)]
+pub enum Dialer {
+    Endpoints(Arc<Identity>),
+    /// For URLs that the owner of an Ingress chooses.
+    Outside,
+}
+
+impl Dialer {
+    pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        // Sockets with different destinations may share a port.
+        socket.set_reuseaddr(true)?;
+        let limit = match self {
+            Self::Endpoints(identity) => identity.give_to(&socket, address.ip()).map(|()| connect_limit())?,
+            Self::Outside if is_of_machine(address.ip()) => {
+                return Err(io::Error::other("loopback and link-local addresses are not allowed"));
+            }
+            Self::Outside => OUTSIDE_LIMIT,
+        };
+        let stream = tokio::time::timeout(limit, socket.connect(address)).await??;
+        watch_over(&stream);
+        Ok(stream)
+    }
+
+    async fn connect_to_url(self, url: Uri) -> io::Result<TokioIo<TcpStream>> {
+        let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+        let mut failure = io::Error::other("the name has no address");
+        for address in tokio::net::lookup_host((url.host().unwrap_or_default().trim_matches(['[', ']']), port)).await? {
+            match self.connect(address).await {
+                Ok(stream) => return Ok(TokioIo::new(stream)),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+}
+
+/// The addresses that the API refuses for endpoints, too.
+fn is_of_machine(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    let is_link_local = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    is_link_local || address.is_loopback() || address.is_unspecified()
+}
+
+impl tower::Service<Uri> for Dialer {
+    type Response = TokioIo<TcpStream>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        Box::pin(self.clone().connect_to_url(url))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_url_of_an_ingress_cannot_reach_the_servers_loopback() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        assert!(Dialer::Endpoints(Arc::default()).connect(address).await.is_ok());
+        let refused = Dialer::Outside.connect(address).await.unwrap_err();
+        assert_eq!(refused.to_string(), "loopback and link-local addresses are not allowed");
+    }
+}

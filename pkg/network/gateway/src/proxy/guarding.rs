@@ -1,0 +1,86 @@
+//! Applies the guard of a rule to a request.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::request::Parts;
+use http::{HeaderMap, Request, Response, StatusCode};
+
+use super::{Asked, Outcome, Proxy, redirected};
+use crate::body::{RequestBody, ResponseBody};
+use crate::external_auth::{Decider, FAILED, Variables};
+use crate::filters::Redirect;
+use crate::guard::{Guard, PlainHttp};
+use crate::refusal::Refusal;
+use crate::rule::Rule;
+
+/// The time for the decision of an authentication service.
+const DECISION_LIMIT: Duration = Duration::from_secs(60);
+
+/// The response for a request that ends here, or else headers for the backend's response.
+type Verdict = ControlFlow<Response<ResponseBody>, HeaderMap>;
+
+impl Proxy {
+    pub(super) async fn guard(
+        &self,
+        guard: &Guard,
+        request: &mut Parts,
+        asked: &Asked<'_>,
+    ) -> Result<Verdict, Refusal> {
+        let Asked { host, name, origin, .. } = *asked;
+        guard.check_client(origin.client.ip(), origin.is_tls)?;
+        if !origin.is_tls && guard.plain_http == PlainHttp::Redirected {
+            let (status, scheme) = (StatusCode::PERMANENT_REDIRECT, Some("https".to_owned()));
+            let redirect = Redirect { status, scheme, host: None, port: None, path: None };
+            return redirected(&redirect, redirect.location(name, &request.uri, 0, origin)).map(ControlFlow::Break);
+        }
+        if let Some(basic) = &guard.basic {
+            // The backend does not get the password.
+            let is_accepted = match request.headers.remove(AUTHORIZATION) {
+                Some(header) => basic.passwords.accept(&header).await,
+                None => false,
+            };
+            if !is_accepted {
+                let mut response = Refusal::UNAUTHORIZED.response(crate::headers::is_grpc(&request.headers));
+                response.headers_mut().insert(WWW_AUTHENTICATE, basic.challenge.clone());
+                return Ok(ControlFlow::Break(response));
+            }
+        }
+        let Some(external) = &guard.external else { return Ok(ControlFlow::Continue(HeaderMap::new())) };
+        let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
+        let variables = Variables { is_tls: origin.is_tls, host, name, request };
+        let question = external.settings.question(&variables).ok_or(FAILED)?;
+        let decision = tokio::time::timeout(DECISION_LIMIT, self.ask(&external.decider, question, asked)).await;
+        let Ok(Ok(decision)) = decision else { return Err(FAILED) };
+        if !decision.status().is_success() {
+            return Ok(ControlFlow::Break(external.settings.denial(&decision, &variables)));
+        }
+        Ok(ControlFlow::Continue(external.settings.accept(decision.headers(), &mut request.headers)))
+    }
+
+    async fn ask(&self, decider: &Decider, question: Request<RequestBody>, asked: &Asked<'_>) -> Outcome {
+        match decider {
+            Decider::Service(backend) => {
+                let (parts, body) = question.into_parts();
+                self.forward(backend, parts, body, &Rule::default()).await
+            }
+            Decider::OwnHost => {
+                let found = self.routes.load().find(asked.origin, asked.name, &question)?;
+                // A route with authentication cannot decide: it may be the one that asks.
+                let is_open = |guard: &Guard| !guard.is_closed && guard.basic.is_none() && guard.external.is_none();
+                let target = found.rule.next_target().filter(|_| found.rule.guard.as_ref().is_none_or(is_open));
+                let backend = target.and_then(|target| target.backend.as_ref()).ok_or(FAILED)?;
+                let (mut parts, body) = question.into_parts();
+                found.rule.filters.change(&mut parts, found.prefix);
+                self.forward(backend, parts, body, &found.rule).await
+            }
+            Decider::Outside => self.transport.send_outside(question).await.map_err(|error| {
+                if client::should_log("authentication service") {
+                    tracing::warn!(%error, host = asked.name, "an authentication service did not respond");
+                }
+                FAILED
+            }),
+        }
+    }
+}
