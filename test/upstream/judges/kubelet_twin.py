@@ -80,17 +80,6 @@ def mounts_of(container: Json) -> dict[str, str]:
     return {mount["mountPath"].rstrip("/"): mount["name"] for mount in container.get("volumeMounts") or []}
 
 
-def without_medium(text: str, spec: Json, container: Json) -> str:
-    """Hides an intended difference: we keep these volumes on disk, upstream in a tmpfs with its sticky bit."""
-    volumes = {volume["name"] for volume in spec.get("volumes", []) if volume.keys() & {"secret", "projected", "downwardAPI"}}
-    for place in (place for place, volume in mounts_of(container).items() if volume in volumes):
-        in_table = re.escape(place.replace(" ", r"\040"))
-        text = re.sub(rf"(?m)^(mount {in_table} r[ow])\S* (\S+) \w+$", r"\1 \2 MEDIUM", text)
-        folder = rf"(?m)^({re.escape(place)}(?:/.*)? directory )([123])(7\d\d )"
-        text = re.sub(folder, lambda found: found[1] + ("" if found[2] == "1" else "2") + found[3], text)
-    return text
-
-
 def without_later_mount_points(text: str, spec: Json, container: Json) -> str:
     """Hides the empty folders on which later containers mount volumes. Upstream makes them with the volume, we when needed."""
     everyone = containers_of(spec)
@@ -133,7 +122,7 @@ def observations(pod: Json, node: str, allocatable: str) -> list[str]:
         output = log.read_text(errors="replace").splitlines() if log.exists() else []
         seen = "\n".join(line.split(" ", 3)[-1] for line in output if " stdout " in line[:50])
         wanted = next(container for container in containers_of(pod["spec"]) if container["name"] == name)
-        seen = without_later_mount_points(without_medium(seen, pod["spec"], wanted), pod["spec"], wanted)
+        seen = without_later_mount_points(seen, pod["spec"], wanted)
         lines += [f"{name} sees: {line}" for line in seen.splitlines()]
     text = "\n".join(lines).replace(metadata["uid"], "UID")
     text = re.sub(r"eyJ[\w-]+\.([\w-]+)\.[\w-]+", claims_of, without_own_annotations(text))
