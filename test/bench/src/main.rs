@@ -12,6 +12,7 @@ mod claims;
 mod definitions;
 mod drive;
 mod group;
+mod growth;
 mod hollow;
 mod load;
 mod network;
@@ -53,6 +54,8 @@ enum Options {
     },
     /// Measure a server's memory while pods come and go
     Churn(churn::Options),
+    /// Measure the cost of the largest requests, and the delays of other clients meanwhile
+    Growth(growth::Options),
     /// Compare three members with one, and measure an agent
     Group(GroupOptions),
     /// Measure the failed requests of an application's clients when machines fail or restart
@@ -134,7 +137,12 @@ fn main() -> ExitCode {
     }
     let outcome = match Options::parse() {
         Options::Api(options) => run_api(&options),
-        Options::Node { .. } | Options::Network { .. } | Options::Churn(_) | Options::Group(_) | Options::Outage(_)
+        Options::Node { .. }
+        | Options::Network { .. }
+        | Options::Churn(_)
+        | Options::Growth(_)
+        | Options::Group(_)
+        | Options::Outage(_)
             if !e2e::host::is_inside() =>
         {
             return e2e::host::enter();
@@ -143,6 +151,7 @@ fn main() -> ExitCode {
         Options::Network { output } => run(network::all, &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),
+        Options::Growth(options) => run(|report| growth::all(&options, report), &options.output),
         Options::Group(options) => run_group(&options),
         Options::Scheduling { only, quick, output } => {
             run(|report| scheduling::all(&only, if quick { 0.1 } else { 1.0 }, report), &output)

@@ -111,6 +111,12 @@ impl Groups {
         pids.len()
     }
 
+    pub fn limit_memory(&self, bytes: u64) -> anyhow::Result<()> {
+        let mut files =
+            self.tops.iter().flat_map(|top| ["memory.max", "memory.limit_in_bytes"].map(|file| top.join(file)));
+        Ok(fs::write(files.find(|file| file.exists()).context("no memory controller")?, bytes.to_string())?)
+    }
+
     pub fn remove(&self) {
         self.tops.iter().for_each(|top| remove(top));
     }

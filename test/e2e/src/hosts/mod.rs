@@ -9,10 +9,12 @@ pub mod application;
 mod backup;
 mod balancers;
 mod groups;
+pub mod growth;
 mod healing;
 pub mod inside;
 mod installing;
 mod joining;
+mod keys;
 pub mod lanes;
 mod life;
 mod losses;
@@ -37,7 +39,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 
 pub use self::joining::wait_members;
-pub use self::scenarios::{Scenario, explain};
+pub use self::scenarios::{Scenario, explain, explained, wait_nodes};
 use crate::cluster::binary;
 use crate::families::{Families, at};
 use crate::host;
@@ -132,6 +134,11 @@ impl Host {
         };
         host.connect()?;
         Ok(host)
+    }
+
+    /// Limits the memory of all processes together.
+    pub fn limit_memory(&self, bytes: u64) -> anyhow::Result<()> {
+        self.groups.limit_memory(bytes)
     }
 
     /// Pulls the network cable.

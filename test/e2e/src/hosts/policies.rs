@@ -11,6 +11,9 @@ use crate::kubectl::{Kubectl, eventually};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// After this time, the gateway has closed an unused connection to a pod.
+const GATEWAY_IDLE: Duration = Duration::from_millis(4500);
+
 /// Pods as `namespace/name` with their labels and the host that runs them.
 const PODS: &[(&str, &str, &str, &str)] = &[
     ("prod", "web", "app: web", "server-1"),
@@ -76,6 +79,7 @@ pub fn enforced() -> anyhow::Result<()> {
             step(name, || recipe(&k, policy, allowed))?;
         }
         step("policies of the cluster", || cluster_policies(&k))?;
+        step("the gateway is a pod of kube-system", || gateway(hosts, &k))?;
         step("egress to DNS alone", || only_dns(&k))?;
         step("a policy is in force before the first container", || before_the_first_container(&k))?;
         step("policies outlive a restart of the agent", || restarted(hosts, &k))
@@ -173,6 +177,34 @@ fn cluster_policies(k: &Kubectl) -> anyhow::Result<()> {
     recipe(k, "{podSelector: {}, ingress: [{}]}", &all)?;
     k.run(&format!("delete crd {DEFINITION}"))?;
     recipe(k, "", &all)
+}
+
+/// Policies judge the gateway's requests alike for pods on its own node and on others, while kubelets reach their pods.
+fn gateway(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    k.run(r#"-n prod run far --image=docker.io/coracle/web:v1 --overrides '{"spec":{"nodeName":"agent-1"}}'"#)?;
+    k.run("-n prod expose pod far --port=80 --target-port=8080")?;
+    k.run("-n prod create ingress both --rule=web/*=web:80 --rule=far/*=far:80")?;
+    let from = |namespace: &str| {
+        format!("[{{from: [{{namespaceSelector: {{matchLabels: {{kubernetes.io/metadata.name: {namespace}}}}}}}]}}]")
+    };
+    for (rules, expected) in [(from("kube-system"), "200"), (from("dev"), "502"), (from("kube-system"), "200")] {
+        set_policy(k, "recipe", &format!("{{podSelector: {{}}, ingress: {rules}}}"))?;
+        for pod in ["web", "far"] {
+            // Changes apply to new connections.
+            let line =
+                format!("curl -s -o /dev/null -w %{{http_code}} -H Host:{pod} http://{}/hostname", hosts[0].address);
+            eventually(LIMIT, || {
+                let code = hosts[2].run(&line)?;
+                if code == "200" && expected != code {
+                    std::thread::sleep(GATEWAY_IDLE);
+                }
+                ensure!(code == expected, "{pod} answers {code} with {rules}");
+                Ok(())
+            })?;
+        }
+        hosts[0].run(&format!("curl -sS -m 3 http://{}:8080/hostname", address(k, "prod/web")?))?;
+    }
+    k.run("-n prod delete ingress/both pod/far --wait=false").map(drop)
 }
 
 /// The usual exception from a closed egress: the DNS server, named by the labels of kube-dns.

@@ -15,6 +15,8 @@ pub type Scenario = fn() -> anyhow::Result<()>;
 /// The longest scenario comes first, so that all lanes finish at about the same time.
 pub const ALL: &[(&str, Scenario)] = &[
     ("work_moves_off_nodes", work::moves),
+    ("no_request_stops_a_server", super::growth::is_contained),
+    ("replacing_keys_loses_nothing", super::keys::replaced),
     ("an_agent_that_was_away_heals", healing::an_agent_returns),
     ("a_thawed_server_blames_nobody", healing::a_server_thaws),
     ("hosts_do_not_disturb_each_other", apart),
