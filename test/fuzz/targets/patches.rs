@@ -7,7 +7,8 @@ use apimachinery::patch::{json_patch, merge_patch, strategic};
 use serde_json::json;
 
 libfuzzer_sys::fuzz_target!(|patch: &[u8]| {
-    let container = |name| json!({ "name": name, "args": ["a"], "ports": [{ "containerPort": 1 }, { "containerPort": 1 }] });
+    let container =
+        |name| json!({ "name": name, "args": ["a"], "ports": [{ "containerPort": 1 }, { "containerPort": 1 }] });
     let pod = json!({
         "metadata": { "finalizers": ["a", "b"], "labels": { "a": "b" } },
         "spec": { "containers": [container("a"), container("b")], "volumes": [{ "name": "a", "emptyDir": {} }] },

@@ -8,7 +8,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     while let [kind, low, high, more @ ..] = rest {
         let (contents, after) = more.split_at(more.len().min(u16::from_le_bytes([*low, *high]).into()));
         let stored = zstd::bulk::compress(contents, 1).expect("any bytes can be compressed");
-        let head = [&[*kind][..], &(contents.len() as u32).to_le_bytes(), &(stored.len() as u32).to_le_bytes()].concat();
+        let head =
+            [&[*kind][..], &(contents.len() as u32).to_le_bytes(), &(stored.len() as u32).to_le_bytes()].concat();
         let checksum = crc32fast::hash(&[&head[..], &stored].concat()).to_le_bytes();
         file.extend([&head[..], &checksum, &stored].concat());
         rest = after;

@@ -14,6 +14,8 @@ use crate::types::{Command, Entry, LogId, Membership, Vote};
 pub(super) const HEADER: usize = 32;
 pub(super) const MAGIC: u32 = 0x4c47_4352;
 const ALIGNMENT: usize = 8;
+/// No counter gets this far, so a larger number is damage. Arithmetic with smaller ones cannot overflow.
+const NUMBER_MAX: u64 = 1 << 62;
 
 /// An event in the log.
 #[derive(Debug, Clone, PartialEq)]
@@ -116,7 +118,7 @@ pub(super) fn frame_at(content: &Bytes, offset: usize, segment: u64) -> Option<F
     }
     let number = header.get_u64_le();
     let end = offset + HEADER + payload;
-    if crc32fast::hash(content.get(offset + 8..end)?) != crc {
+    if number > NUMBER_MAX || crc32fast::hash(content.get(offset + 8..end)?) != crc {
         return None;
     }
     let size = (HEADER + payload).next_multiple_of(ALIGNMENT);
@@ -178,7 +180,8 @@ fn put_log_id(out: &mut Vec<u8>, log_id: &LogId) {
 
 fn get_log_id(input: &mut Bytes) -> Option<LogId> {
     let term = input.try_get_u64_le().ok()?;
-    Some(LogId::new_term_index(term, input.try_get_u64_le().ok()?))
+    let index = input.try_get_u64_le().ok().filter(|index| *index <= NUMBER_MAX)?;
+    Some(LogId::new_term_index(term, index))
 }
 
 fn put_vote(out: &mut Vec<u8>, vote: &Vote) {
@@ -271,5 +274,14 @@ mod tests {
         let mut later = vec![0; 64];
         later.extend_from_slice(&bytes);
         assert_eq!(any_frame_after(&later.into(), 0, 5).unwrap().number, 77);
+    }
+
+    #[test]
+    fn numbers_that_would_overflow_are_damage() {
+        let last = FrameBuilder::new(Vec::new()).finish(5, u64::MAX);
+        assert!(frame_at(&last.into(), 0, 5).is_none());
+        let mut builder = FrameBuilder::new(Vec::new());
+        builder.push_entry(&Entry { log_id: LogId::new_term_index(1, u64::MAX), payload: EntryPayload::Blank });
+        assert_eq!(records(frame_at(&builder.finish(5, 1).into(), 0, 5).unwrap().payload), None);
     }
 }
