@@ -25,6 +25,9 @@ pub struct Options {
     /// Number of the kinds' fields to grow [default: all]
     #[arg(long, value_name = "COUNT")]
     fields: Option<usize>,
+    /// Size of the bodies. With a tenth of the limit, a quadratic step takes seconds instead of minutes
+    #[arg(long, value_name = "COUNT", default_value_t = growth::BODY_MAX, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(100_000..))]
+    bytes: usize,
     /// File for the rows, as JSON
     #[arg(long, default_value = "build/bench-growth.json")]
     pub output: PathBuf,
@@ -55,7 +58,7 @@ pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
                     }),
                 )
             });
-            let costs = measure(host, &cases);
+            let costs = measure(host, &cases, options.bytes);
             is_over.store(true, Ordering::Relaxed);
             (costs, probes.map(|(what, thread)| (what, thread.join())))
         });
@@ -86,7 +89,7 @@ pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 }
 
 /// Returns the costs, the highest first.
-fn measure(host: &Host, cases: &[Case]) -> anyhow::Result<Vec<Cost>> {
+fn measure(host: &Host, cases: &[Case], bytes: usize) -> anyhow::Result<Vec<Cost>> {
     let (sender, mut costs) = (Sender::new(host)?, Vec::new());
     let spent = || {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", host.pid()))?;
@@ -99,7 +102,7 @@ fn measure(host: &Host, cases: &[Case]) -> anyhow::Result<Vec<Cost>> {
     };
     for case in cases {
         let before = spent()?;
-        let count = sender.send_largest(case)?;
+        let count = sender.send_largest(case, bytes)?;
         let mut cost = Cost { case: case.clone(), count, seconds: spent()? - before, ratio: 0.0 };
         if cost.seconds >= MEASURABLE {
             // Without the refusals of larger ones.

@@ -12,6 +12,27 @@ use serde_json::{Map, Value};
 use crate::quantity;
 use crate::tree::Tree;
 
+/// A copy of a whole list or map for an error about one of its items. A copy for each of many items would take quadratic memory.
+pub fn excerpt(value: &Value) -> Value {
+    const WEIGHT_MAX: usize = 200;
+    fn fits(value: &Value, left: &mut usize) -> bool {
+        let weight = match value {
+            Value::String(text) => text.len() / 64,
+            Value::Array(items) => items.len(),
+            Value::Object(fields) => fields.len(),
+            _ => 0,
+        };
+        let Some(rest) = left.checked_sub(weight) else { return false };
+        *left = rest;
+        match value {
+            Value::Array(items) => items.iter().all(|item| fits(item, left)),
+            Value::Object(fields) => fields.iter().all(|(key, field)| key.len() <= 512 && fits(field, left)),
+            _ => true,
+        }
+    }
+    if fits(value, &mut { WEIGHT_MAX }) { value.clone() } else { "(too large to show)".into() }
+}
+
 /// The path of errors about an object as a whole, as shown by upstream: `[]`.
 pub fn whole() -> Path {
     Path::default().key("")

@@ -115,7 +115,8 @@ fn validate_runtime(class: &Object) -> ErrorList {
         check::labels(&mut errors, &at.child("nodeSelector"), scheduling.field("nodeSelector"));
         let (at, tolerations) = (at.child("tolerations"), scheduling.list("tolerations"));
         affinity::validate_tolerations(&mut errors, &at, tolerations);
-        for (i, toleration) in tolerations.iter().enumerate().filter(|(i, t)| tolerations[..*i].contains(t)) {
+        let is_repeated = apimachinery::validation::repeats(tolerations.iter().map(ToString::to_string));
+        for (i, toleration) in tolerations.iter().enumerate().filter(|(i, _)| is_repeated[*i]) {
             errors.push(Error::duplicate(&at.index(i), toleration.clone()));
         }
     }

@@ -69,7 +69,7 @@ fn wildcard_list(errors: &mut ErrorList, at: &Path, rule: &Value, field: &str, w
     }
     if list.len() > 1 && list.iter().any(|v| v == "*") {
         let why = format!("if '*' is present, must not specify other {words}");
-        errors.push(Error::invalid(&at.child(field), rule.field(field).clone(), why));
+        errors.push(Error::invalid(&at.child(field), check::excerpt(rule.field(field)), why));
     }
 }
 
@@ -102,7 +102,7 @@ fn resource_names(errors: &mut ErrorList, at: &Path, rule: &Value) {
             part_of_all.push(part);
         }
     }
-    let mut alone = |why: &str| errors.push(Error::invalid(at, rule.field("resources").clone(), why));
+    let mut alone = |why: &str| errors.push(Error::invalid(at, check::excerpt(rule.field("resources")), why));
     if list.len() > 1 && list.contains(&"*/*") {
         alone("if '*/*' is present, must not specify other resources");
     }

@@ -16,6 +16,9 @@ use crate::resource::{Functions, Row, Subresource};
 use crate::strategy::drop_status;
 use crate::tree::{Fill, Tree, spec_mut};
 
+/// Each version is compared with all others. Upstream has no limit.
+const VERSIONS_MAX: usize = 100;
+
 pub const ROW: Row = Row {
     short_names: &["crd", "crds"],
     categories: &["api-extensions"],
@@ -152,6 +155,9 @@ fn label(errors: &mut ErrorList, at: &Path, text: &str) {
 
 fn versions(errors: &mut ErrorList, at: &Path, spec: &Value, old: Option<&Value>) {
     let (list, list_at) = (spec.list("versions"), at.child("versions"));
+    if list.len() > VERSIONS_MAX && old.is_none_or(|old| old.list("versions").len() < list.len()) {
+        return errors.push(Error::too_many(&list_at, list.len(), VERSIONS_MAX));
+    }
     for (i, version) in list.iter().enumerate() {
         if !version.field("schema").has("openAPIV3Schema") {
             let path = list_at.index(i).child("schema").child("openAPIV3Schema");
@@ -163,7 +169,7 @@ fn versions(errors: &mut ErrorList, at: &Path, spec: &Value, old: Option<&Value>
         label(errors, &at.child("name"), version.text("name"));
         version::validate(errors, &at, version, spec, old);
     }
-    let mut refuse = |why: &str| errors.push(Error::invalid(&list_at, spec.field("versions").clone(), why));
+    let mut refuse = |why: &str| errors.push(Error::invalid(&list_at, check::excerpt(spec.field("versions")), why));
     if repeats(list.iter().map(|version| version.text("name"))).contains(&true) {
         refuse("must contain unique version names");
     }
@@ -244,7 +250,7 @@ fn conversion(errors: &mut ErrorList, at: &Path, conversion: &Value, old: Option
     }
     if must_know && !known(webhook) {
         let why = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
-        errors.push(Error::invalid(&versions_at, webhook.field("conversionReviewVersions").clone(), why));
+        errors.push(Error::invalid(&versions_at, check::excerpt(webhook.field("conversionReviewVersions")), why));
     }
 }
 
@@ -266,7 +272,7 @@ fn stored_versions(errors: &mut ErrorList, definition: &Object) {
     let stored: Vec<&str> = status.texts("storedVersions").collect();
     if stored.is_empty() {
         let why = "must have at least one stored version";
-        errors.push(Error::invalid(&at, status.field("storedVersions").clone(), why));
+        errors.push(Error::invalid(&at, check::excerpt(status.field("storedVersions")), why));
         return;
     }
     let versions = definition.field("spec").list("versions");

@@ -144,7 +144,7 @@ fn generated_selector(errors: &mut ErrorList, at: &Path, job: &Object) {
         match labels.field(key).as_str() {
             None => errors.push(Error::required(&labels_at.key(key), why())),
             Some(found) if found != value => {
-                errors.push(Error::invalid(&labels_at.key(key), labels.clone(), why()));
+                errors.push(Error::invalid(&labels_at.key(key), crate::check::excerpt(labels), why()));
             }
             Some(_) => {}
         }

@@ -96,7 +96,7 @@ fn exit_codes(errors: &mut ErrorList, at: &Path, codes: &Value, pod: &Value) {
     }
     let (at, values) = (at.child("values"), codes.list("values"));
     if values.is_empty() {
-        errors.push(Error::invalid(&at, codes.field("values").clone(), "at least one value is required"));
+        errors.push(Error::invalid(&at, check::excerpt(codes.field("values")), "at least one value is required"));
     }
     too_many(errors, &at, values, CODES_MAX);
     let mut seen = BTreeSet::new();
@@ -109,14 +109,14 @@ fn exit_codes(errors: &mut ErrorList, at: &Path, codes: &Value, pod: &Value) {
         }
     }
     if !values.is_sorted_by_key(Value::as_i64) {
-        errors.push(Error::invalid(&at, codes.field("values").clone(), "must be ordered"));
+        errors.push(Error::invalid(&at, check::excerpt(codes.field("values")), "must be ordered"));
     }
 }
 
 fn success_policy(errors: &mut ErrorList, at: &Path, spec: &Value) {
     let policy = spec.field("successPolicy");
     if spec.text("completionMode") != "Indexed" {
-        errors.push(Error::invalid(at, policy.clone(), "requires indexed completion mode"));
+        errors.push(Error::invalid(at, check::excerpt(policy), "requires indexed completion mode"));
         return;
     }
     let (at, rules) = (at.child("rules"), policy.list("rules"));

@@ -7,6 +7,7 @@ use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::{Value, json};
 
 use crate::cells::age;
+use crate::check::excerpt;
 use crate::podspec::resources;
 use crate::quantity::canonical_quantities;
 use crate::resource::{Column, Functions, Row, Subresource};
@@ -98,11 +99,14 @@ fn validate_quota(quota: &Object) -> ErrorList {
     let (at, spec) = (Path::new("spec"), quota.field("spec"));
     quota_amounts(&mut errors, &at, spec, "hard");
     let (scopes_at, scopes) = (at.child("scopes"), spec.field("scopes"));
+    let mut seen = BTreeSet::new();
     for scope in spec.texts("scopes") {
         if !SCOPES.contains(&scope) {
-            errors.push(Error::invalid(&scopes_at, scopes.clone(), "unsupported scope"));
+            errors.push(Error::invalid(&scopes_at, excerpt(scopes), "unsupported scope"));
         }
-        unfit(&mut errors, &scopes_at, spec, scope, scopes);
+        if seen.insert(scope) && seen.len() <= SCOPES.len() {
+            unfit(&mut errors, &scopes_at, spec, scope, scopes);
+        }
     }
     conflicts(&mut errors, &scopes_at, &spec.texts("scopes").collect(), scopes);
     scope_selector(&mut errors, &at.child("scopeSelector").child("matchExpressions"), spec);
@@ -111,15 +115,17 @@ fn validate_quota(quota: &Object) -> ErrorList {
 
 /// Reports one error for each limited resource to which the scope does not apply.
 fn unfit(errors: &mut ErrorList, at: &Path, spec: &Value, scope: &str, shown: &Value) {
-    for _ in spec.entries("hard").filter(|(name, _)| resources::is_standard_of_quota(name) && !fits(scope, name)) {
-        errors.push(Error::invalid(at, shown.clone(), "unsupported scope applied to resource"));
+    for _ in
+        spec.entries("hard").filter(|(name, _)| resources::is_standard_of_quota(name) && !fits(scope, name)).take(100)
+    {
+        errors.push(Error::invalid(at, excerpt(shown), "unsupported scope applied to resource"));
     }
 }
 
 fn conflicts(errors: &mut ErrorList, at: &Path, scopes: &BTreeSet<&str>, shown: &Value) {
     for (a, b) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
         if scopes.contains(a) && scopes.contains(b) {
-            errors.push(Error::invalid(at, shown.clone(), "conflicting scopes"));
+            errors.push(Error::invalid(at, excerpt(shown), "conflicting scopes"));
         }
     }
 }
@@ -133,7 +139,9 @@ fn scope_selector(errors: &mut ErrorList, at: &Path, spec: &Value) {
         if !SCOPES.contains(&scope) {
             errors.push(Error::invalid(&at.child("scopeName"), scope, "unsupported scope"));
         }
-        unfit(errors, at, spec, scope, selector);
+        if scopes.insert(scope) && scopes.len() <= SCOPES.len() {
+            unfit(errors, at, spec, scope, selector);
+        }
         let flag = SCOPES.contains(&scope) && !matches!(scope, "PriorityClass" | "VolumeAttributesClass");
         if flag && operator != "Exists" {
             let why = "must be 'Exist' when scope is any of ResourceQuotaScopeTerminating, \
@@ -148,12 +156,11 @@ fn scope_selector(errors: &mut ErrorList, at: &Path, spec: &Value) {
             }
             "Exists" | "DoesNotExist" if count > 0 => {
                 let why = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector";
-                errors.push(Error::invalid(&at.child("values"), requirement.field("values").clone(), why));
+                errors.push(Error::invalid(&at.child("values"), excerpt(requirement.field("values")), why));
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             other => errors.push(Error::invalid(&at.child("operator"), other, "not a valid selector operator")),
         }
-        scopes.insert(scope);
     }
     conflicts(errors, at, &scopes, selector);
 }

@@ -92,12 +92,16 @@ fn validate_attribute(errors: &mut ErrorList, at: &Path, attribute: &Value) {
         }
     }
     for field in LISTS.into_iter().filter(|f| attribute.has(f) && attribute.list(f).is_empty()) {
-        errors.push(Error::invalid(&at.child(field), attribute.field(field).clone(), "must not be empty if specified"));
+        errors.push(Error::invalid(
+            &at.child(field),
+            check::excerpt(attribute.field(field)),
+            "must not be empty if specified",
+        ));
     }
     match SCALARS.iter().chain(&LISTS).filter(|field| attribute.has(field)).count() {
         0 => errors.push(Error::invalid(at, "", "exactly one value must be specified")),
         1 => {}
-        _ => errors.push(Error::invalid(at, attribute.clone(), "exactly one value must be specified")),
+        _ => errors.push(Error::invalid(at, check::excerpt(attribute), "exactly one value must be specified")),
     }
 }
 
@@ -185,7 +189,7 @@ pub fn binding_conditions(errors: &mut ErrorList, at: &Path, owner: &Value) {
     ] {
         if missing {
             let why = format!("{field} are required to use {other}");
-            errors.push(Error::invalid(&at.child(field), owner.field(field).clone(), why));
+            errors.push(Error::invalid(&at.child(field), check::excerpt(owner.field(field)), why));
         }
     }
 }

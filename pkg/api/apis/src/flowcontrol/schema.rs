@@ -59,7 +59,7 @@ fn validate(schema: &Object) -> ErrorList {
     let method = spec.field("distinguisherMethod");
     if !method.is_null() && !matches!(method.text("type"), "ByNamespace" | "ByUser") {
         let path = at.child("distinguisherMethod").child("type");
-        errors.push(Error::not_supported(&path, method.clone(), &["ByNamespace", "ByUser"]));
+        errors.push(Error::not_supported(&path, check::excerpt(method), &["ByNamespace", "ByUser"]));
     }
     let (level_at, level) = (at.child("priorityLevelConfiguration"), spec.field("priorityLevelConfiguration"));
     match level.text("name") {
@@ -71,7 +71,7 @@ fn validate(schema: &Object) -> ErrorList {
     }
     if fixed_spec(schema.name()).is_some_and(|fixed| fixed != *spec) {
         let why = format!("spec of '{}' must equal the fixed value", schema.name());
-        errors.push(Error::invalid(&at, spec.clone(), why));
+        errors.push(Error::invalid(&at, check::excerpt(spec), why));
     }
     errors.extend(conditions(schema));
     errors
@@ -185,7 +185,7 @@ fn has_wildcard(rule: &Value, field: &str) -> bool {
 fn lonely_wildcard(errors: &mut ErrorList, at: &Path, rule: &Value, field: &str, words: &str) {
     if has_wildcard(rule, field) && rule.list(field).len() > 1 {
         let why = format!("if '*' is present, must not specify other {words}");
-        errors.push(Error::invalid(&at.child(field), rule.field(field).clone(), why));
+        errors.push(Error::invalid(&at.child(field), check::excerpt(rule.field(field)), why));
     }
 }
 
@@ -193,7 +193,7 @@ fn verbs(errors: &mut ErrorList, at: &Path, rule: &Value) {
     if rule.list("verbs").is_empty() {
         errors.push(Error::required(&at.child("verbs"), "verbs must contain at least one value"));
     } else if !has_wildcard(rule, "verbs") && rule.texts("verbs").any(|verb| !VERBS.contains(&verb)) {
-        errors.push(Error::not_supported(&at.child("verbs"), rule.field("verbs").clone(), VERBS));
+        errors.push(Error::not_supported(&at.child("verbs"), check::excerpt(rule.field("verbs")), VERBS));
     }
     lonely_wildcard(errors, at, rule, "verbs", "verbs");
 }

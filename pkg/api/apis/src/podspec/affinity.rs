@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name, is_valid_label_value};
 use serde_json::Value;
 
@@ -216,6 +217,8 @@ pub fn validate_tolerations(errors: &mut ErrorList, list_at: &Path, tolerations:
 }
 
 pub fn validate_spread(errors: &mut ErrorList, list_at: &Path, constraints: &[Value]) {
+    let is_repeated_later =
+        repeats(constraints.iter().rev().map(|one| (one.text("topologyKey"), one.text("whenUnsatisfiable"))));
     for (i, constraint) in constraints.iter().enumerate() {
         let at = list_at.index(i);
         let skew = constraint.int("maxSkew").unwrap_or(0);
@@ -227,10 +230,7 @@ pub fn validate_spread(errors: &mut ErrorList, list_at: &Path, constraints: &[Va
         }
         check::one_of(errors, &at, constraint, "whenUnsatisfiable", &["DoNotSchedule", "ScheduleAnyway"]);
         let action = constraint.text("whenUnsatisfiable");
-        let same = |other: &Value| {
-            other.text("topologyKey") == constraint.text("topologyKey") && other.text("whenUnsatisfiable") == action
-        };
-        if constraints[i + 1..].iter().any(same) {
+        if is_repeated_later[constraints.len() - 1 - i] {
             let shown = format!("{{{}, {action}}}", constraint.text("topologyKey"));
             errors.push(Error::duplicate(&at.child("{topologyKey, whenUnsatisfiable}"), shown));
         }

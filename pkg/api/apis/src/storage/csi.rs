@@ -171,11 +171,11 @@ fn validate_node(node: &Object) -> ErrorList {
             errors.push(Error::duplicate(&at.child("name"), driver.text("name")));
         }
         let keys: Vec<&str> = driver.texts("topologyKeys").collect();
-        for (j, key) in keys.iter().enumerate() {
+        for (key, is_repeated) in keys.iter().zip(repeats(&keys)) {
             if key.is_empty() {
                 errors.push(Error::required(&at, ""));
             }
-            if keys[..j].contains(key) {
+            if is_repeated {
                 errors.push(Error::duplicate(&at, *key));
             }
             errors.extend(is_qualified_name(key).into_iter().map(|e| Error::invalid(&at, *key, e)));

@@ -16,7 +16,7 @@ use crate::kubectl::eventually;
 
 pub const WEB_IP: &str = "10.43.0.80";
 const MEMORY: u64 = 512 << 20;
-const BODY_MAX: usize = 3 << 20;
+pub const BODY_MAX: usize = 3 << 20;
 const PATH_MAX: usize = 60_000;
 const LIMIT: Duration = Duration::from_secs(90);
 /// The number of the kinds' fields that the scenario grows.
@@ -95,10 +95,10 @@ impl Sender {
         self.runtime.block_on(exchange).with_context(|| format!("{} with {count} parts", case.name))
     }
 
-    /// Sends a case at the body limit, and then smaller ones until the size is no longer the reason for a refusal. Returns
+    /// Sends a case with a body of this size, and then smaller ones until the size is no longer the reason for a refusal. Returns
     /// the last count.
-    pub fn send_largest(&self, case: &Case) -> anyhow::Result<usize> {
-        let (template, limit) = if case.method == "GET" { (&case.path, PATH_MAX) } else { (&case.body, BODY_MAX) };
+    pub fn send_largest(&self, case: &Case, bytes: usize) -> anyhow::Result<usize> {
+        let (template, limit) = if case.method == "GET" { (&case.path, PATH_MAX) } else { (&case.body, bytes) };
         // Numbers have at most seven digits.
         let widest = template.replace('#', "0000000");
         let fixed = expand(&widest, 0).len();
@@ -114,7 +114,7 @@ pub fn is_contained() -> anyhow::Result<()> {
     hosts::explained(vec![Host::start("server-1", 1)?], |hosts| {
         start(&mut hosts[0])?;
         let sender = Sender::new(&hosts[0])?;
-        cases(Some(SAMPLE))?.iter().try_for_each(|case| sender.send_largest(case).map(drop))?;
+        cases(Some(SAMPLE))?.iter().try_for_each(|case| sender.send_largest(case, BODY_MAX).map(drop))?;
         restart(&mut hosts[0])
     })
 }

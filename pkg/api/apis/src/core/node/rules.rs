@@ -80,7 +80,8 @@ fn networks(errors: &mut ErrorList, spec: &Value) {
         let why = "may specify no more than one CIDR for each IP family";
         errors.push(Error::invalid(&at, spec.field("podCIDRs").clone(), why));
     }
-    for (i, network) in list.iter().enumerate().filter(|(i, network)| list[..*i].contains(network)) {
+    let is_repeated = repeats(&list);
+    for (i, network) in list.iter().enumerate().filter(|(i, _)| is_repeated[*i]) {
         errors.push(Error::duplicate(&at.index(i), *network));
     }
 }

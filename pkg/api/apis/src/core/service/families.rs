@@ -89,7 +89,11 @@ fn choose(at: &Path, spec: &Value, old: &Value, served: &[Family]) -> Result<Vec
             families.push(family);
         } else {
             let why = format!("{family} is not configured on this cluster");
-            errors.push(Error::invalid(&at.child("clusterIPs").index(i), spec.field("clusterIPs").clone(), why));
+            errors.push(Error::invalid(
+                &at.child("clusterIPs").index(i),
+                crate::check::excerpt(spec.field("clusterIPs")),
+                why,
+            ));
         }
     }
     if errors.is_empty() && !is_by_hand(spec) {

@@ -156,12 +156,12 @@ pub fn cluster_ips(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Val
     match (spec.text("clusterIP"), ips.first()) {
         ("", Some(_)) => {
             let why = "must be empty when `clusterIP` is not specified";
-            errors.push(Error::invalid(&list_at, list.clone(), why));
+            errors.push(Error::invalid(&list_at, check::excerpt(list), why));
         }
         ("", None) => {}
         (_, None) => errors.push(Error::required(&list_at, "")),
         (ip, Some(first)) if ip != *first => {
-            errors.push(Error::invalid(&list_at, list.clone(), "first value must match `clusterIP`"));
+            errors.push(Error::invalid(&list_at, check::excerpt(list), "first value must match `clusterIP`"));
         }
         _ => {}
     }
@@ -172,7 +172,7 @@ pub fn cluster_ips(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Val
     let is_v6 = |ip: &str| ip.contains(':');
     if ips.len() > 1 && ips.iter().all(|ip| is_v6(ip) == is_v6(ips[0])) {
         let why = "may specify no more than one IP for each IP family";
-        errors.push(Error::invalid(&list_at, list.clone(), why));
+        errors.push(Error::invalid(&list_at, check::excerpt(list), why));
     }
     let changed = ["clusterIPs", "ipFamilies"].iter().any(|field| spec.field(field) != before.field(field));
     for (i, ip, family) in contradictions(spec).filter(|_| changed) {
@@ -205,13 +205,13 @@ fn legal_ips(errors: &mut ErrorList, list_at: &Path, spec: &Value, before: &Valu
             legacy_ip(errors, &list_at.index(i), ip, &kept);
         } else if count > 1 {
             let why = "'None' must be the first and only value";
-            errors.push(Error::invalid(list_at, spec.field("clusterIPs").clone(), why));
+            errors.push(Error::invalid(list_at, check::excerpt(spec.field("clusterIPs")), why));
         }
     }
     let legal = errors.len() == start;
     if count > 2 {
         let why = "may only hold up to 2 values";
-        errors.push(Error::invalid(list_at, spec.field("clusterIPs").clone(), why));
+        errors.push(Error::invalid(list_at, check::excerpt(spec.field("clusterIPs")), why));
     }
     legal
 }
