@@ -23,6 +23,7 @@ pub struct AuthenticationOptions {
     pub authentication_token_webhook_cache_ttl: Duration,
     /// Issuer of ServiceAccount tokens, the same on every server; may be repeated. The first one is in new tokens. Tokens of
     /// the others, and of the default, stay valid [default: https://kubernetes.default.svc.CLUSTER-DOMAIN]
+    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
     #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub service_account_issuer: Vec<String>,
     /// Address of the public keys in the issuer's discovery document [default: /openid/v1/jwks of this server]
