@@ -251,8 +251,8 @@ fn judged(mut outcome: Outcome, states: &[Result<Objects, String>]) -> Outcome {
         violations.push(format!("only {} operations had an outcome: that says nothing", record.known));
     }
     for (number, history) in record.registers.iter().enumerate() {
-        if !register::linearizable(history) {
-            violations.push(format!("{} is not linearizable: {} operations", name(number), history.len()));
+        if let Err(unexplained) = register::check(history) {
+            violations.push(format!("{} is not linearizable: {unexplained}", name(number)));
         }
     }
     violations.extend(order::violations(&record.dated));

@@ -5,6 +5,7 @@
 //! operation ended. An operation with an unknown end may take effect at any time after its beginning, or never.
 
 use std::collections::{HashMap, HashSet};
+use std::fmt;
 
 /// An operation of a client and its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,19 +113,61 @@ fn without_unseen(mut history: Vec<Operation>) -> Vec<Operation> {
     }
 }
 
-/// Returns whether an order exists.
-pub fn linearizable(history: &[Operation]) -> bool {
-    let mut history = decide_unknown(history);
+/// The place in a history that no order explains.
+#[derive(Debug)]
+pub struct Unexplained {
+    /// No order includes this operation.
+    pub operation: Operation,
+    /// The operations around it, and all that wrote or saw one of its values.
+    pub context: Vec<Operation>,
+}
+
+impl Unexplained {
+    /// How many operations before the unexplained one belong to the context.
+    const BEFORE: usize = 12;
+
+    fn new(operation: Operation, history: &[Operation]) -> Self {
+        let mut history = history.to_vec();
+        history.sort_by_key(|other| other.begun);
+        let end = history.partition_point(|other| Some(other.begun) <= operation.ended);
+        let start = history.partition_point(|other| other.begun < operation.begun).saturating_sub(Self::BEFORE);
+        let values_of = |action: Action| action.seen().into_iter().chain(action.written());
+        let values: HashSet<u64> = values_of(operation.action).collect();
+        let related = |(at, other): &(usize, Operation)| {
+            (start..end).contains(at) || values_of(other.action).any(|value| values.contains(&value))
+        };
+        Self { operation, context: history.into_iter().enumerate().filter(related).map(|(_, other)| other).collect() }
+    }
+}
+
+impl fmt::Display for Unexplained {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "no order explains {:?}", self.operation)?;
+        for Operation { action, begun, ended } in &self.context {
+            let ended = ended.map_or("unconfirmed".to_owned(), |ended| ended.to_string());
+            write!(out, "\n  {begun} to {ended}: {action:?}")?;
+        }
+        Ok(())
+    }
+}
+
+/// Succeeds if an order exists.
+pub fn check(whole: &[Operation]) -> Result<(), Unexplained> {
+    let mut history = decide_unknown(whole);
     history.sort_by_key(|operation| operation.begun);
     let words = history.len().div_ceil(64);
     let mut seen = HashSet::new();
+    // The operation that stops the order that gets furthest.
+    let mut obstacle: Option<Operation> = None;
     // The operations that are already in order, and the value after them.
     let mut open = vec![(vec![0_u64; words], None)];
     while let Some((done, value)) = open.pop() {
         let is_done = |at: usize| done[at / 64] & (1 << (at % 64)) != 0;
         let rest = || history.iter().enumerate().filter(|(at, _)| !is_done(*at));
-        let Some(first_end) = rest().filter_map(|(_, operation)| operation.ended).min() else { return true };
-        for (at, operation) in rest().take_while(|(_, operation)| operation.begun <= first_end) {
+        let confirmed = rest().map(|(_, operation)| *operation).filter(|operation| operation.ended.is_some());
+        let Some(first) = confirmed.min_by_key(|operation| operation.ended) else { return Ok(()) };
+        obstacle = obstacle.filter(|known| known.ended > first.ended).or(Some(first));
+        for (at, operation) in rest().take_while(|(_, operation)| Some(operation.begun) <= first.ended) {
             let Some(value) = operation.action.follow(value) else { continue };
             let mut done = done.clone();
             done[at / 64] |= 1 << (at % 64);
@@ -133,7 +176,7 @@ pub fn linearizable(history: &[Operation]) -> bool {
             }
         }
     }
-    false
+    obstacle.map_or(Ok(()), |operation| Err(Unexplained::new(operation, whole)))
 }
 
 #[cfg(test)]
@@ -174,7 +217,7 @@ mod tests {
             &[(Write(1), 1, 2), (Write(2), 3, 0), (Differs(Some(1)), 4, 5)],
         ];
         for case in cases {
-            assert!(linearizable(&history(case)), "{case:?}");
+            assert!(check(&history(case)).is_ok(), "{case:?}");
         }
     }
 
@@ -214,7 +257,15 @@ mod tests {
             ("a refusal of a creation where nothing is", &[(Differs(None), 1, 2), (Write(1), 3, 4)]),
         ];
         for (what, case) in cases {
-            assert!(!linearizable(&history(case)), "{what}");
+            assert!(check(&history(case)).is_err(), "{what}");
         }
+    }
+
+    #[test]
+    fn the_report_names_the_stale_read() {
+        use Action::{Read, Write};
+        let stale = history(&[(Write(1), 1, 2), (Write(2), 3, 4), (Read(Some(1)), 5, 6), (Read(Some(2)), 7, 8)]);
+        let found = check(&stale).unwrap_err();
+        assert_eq!((found.operation.begun, found.context.len()), (5, 3));
     }
 }

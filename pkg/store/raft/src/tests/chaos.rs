@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use histories::register::{Action, Operation, linearizable};
+use histories::register::{Action, Operation, check};
 use mvcc::{Outcome, Precondition, Record, Transaction};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -225,6 +225,8 @@ async fn registers_are_linearizable_whatever_fails() {
     eprintln!("{operations} operations, {} of them unconfirmed", shared.unknown.load(Ordering::Relaxed));
     assert!(operations > 50, "{operations}");
     for (number, history) in histories.iter().enumerate() {
-        assert!(linearizable(history), "register {number}, CHAOS_SEED={seed}: {history:#?}");
+        if let Err(unexplained) = check(history) {
+            panic!("register {number}, CHAOS_SEED={seed}: {unexplained}");
+        }
     }
 }

@@ -79,19 +79,24 @@ async fn what_is_damaged_is_named_with_its_place() {
         std::fs::write(path.join(name), content).unwrap();
     }
     // Damages a record by its key, and a frame by its offset.
-    let damage = |name: &str, needle: &[u8]| {
+    let places = |name: &str| -> Vec<usize> {
+        let windows = before[name].windows(600).enumerate();
+        windows.filter(|(_, bytes)| *bytes == [b'x'; 600]).map(|(at, _)| at).collect()
+    };
+    let damage = |name: &str, at: usize| {
         let mut content = before[name].clone();
-        let at = content.windows(needle.len()).position(|bytes| bytes == needle).unwrap();
         content[at + 10] ^= 1;
         std::fs::write(path.join(name), &content).unwrap();
         let found = verify(&path).unwrap();
         std::fs::write(path.join(name), &before[name]).unwrap();
         (at as u64, problems(&found).iter().map(|(_, problem)| (*problem).clone()).collect::<Vec<_>>())
     };
-    let (_, found) = damage("state.redb", &[b'x'; 600]);
+    // Free pages hold old copies of records, and damage there harms nothing.
+    let mut found = places("state.redb").into_iter().map(|at| damage("state.redb", at).1);
+    let found = found.find(|found| !found.is_empty()).expect("one of the copies is in use");
     assert!(found[0].detail.contains("/k/") && found[0].detail.contains("checksum"), "{found:?}");
     let oldest = names.iter().find(|name| name.ends_with(".log")).unwrap();
-    let (at, found) = damage(oldest, &[b'x'; 600]);
+    let (at, found) = damage(oldest, places(oldest)[0]);
     let offset = found[0].offset.unwrap();
     assert!(offset <= at && at - offset < 200 && found[0].detail.contains("checksum"), "{at}: {found:?}");
 

@@ -114,10 +114,12 @@ pub async fn until<T>(api: &Api, path: &str, done: impl Fn(u16, &Value) -> Optio
     let deadline = tokio::time::Instant::now() + support::PATIENCE;
     loop {
         let answer = api.get(path).await;
-        if let Some(found) = done(answer.code, &answer.json()) {
+        // Until a definition is established, its path answers with plain text.
+        let body = serde_json::from_slice(&answer.bytes).unwrap_or_default();
+        if let Some(found) = done(answer.code, &body) {
             return found;
         }
-        assert!(tokio::time::Instant::now() < deadline, "{path} did not reach the expected state: {}", answer.json());
+        assert!(tokio::time::Instant::now() < deadline, "{path} did not reach the expected state: {body}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
