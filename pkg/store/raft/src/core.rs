@@ -9,9 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use mvcc::{Outcome, Store};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::RaftError;
-use openraft::raft::linearizable_read::LinearizerOption;
-use openraft::{Raft, ReadPolicy, ServerState};
+use openraft::{Raft, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -56,7 +54,7 @@ pub(crate) struct Core {
     pub(crate) alone: AtomicBool,
     /// Shared requests for a read index: those of this member, and those of all members to the leader.
     reads: Arc<Rounds>,
-    leader_reads: Arc<Rounds>,
+    pub(crate) leader_reads: Arc<Rounds>,
     /// Since when this member has been the leader.
     pub(crate) leads_since: Mutex<Option<Instant>>,
     /// Held during a membership change.
@@ -166,6 +164,15 @@ impl Core {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.committed_membership_config.voter_ids().any(|id| id == self.identity.id())
+    }
+
+    /// Whether this member votes and its promotion is complete. Until then, the group cannot lose one of the earlier
+    /// voters.
+    pub(crate) fn is_full_voter(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let groups = metrics.committed_membership_config.membership().get_joint_config();
+        !groups.is_empty() && groups.iter().all(|voters| voters.contains(&self.identity.id()))
     }
 
     /// The leader, as far as this member knows.
@@ -346,29 +353,6 @@ impl Core {
             }
         })
         .await
-    }
-
-    /// As the leader, the index that a read beginning now has to wait for. Shared by all concurrent callers.
-    pub(crate) async fn leader_read_index(self: &Arc<Self>) -> Result<u64, ProposeError> {
-        // A read would send heartbeats.
-        if self.pauses_heartbeats() {
-            return Err(ProposeError::NotLeader { leader: None });
-        }
-        let (raft, timeouts) = (self.raft.clone(), self.timeouts.clone());
-        let ask = move || {
-            let raft = raft.clone();
-            let read_index = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeouts.election());
-            async move {
-                // The round runs in its own task, so nobody drops this call half way.
-                match raft.get_read_log_id(read_index).await {
-                    Ok((read, _)) => Ok(read.index()),
-                    // This member does not lead, or no majority confirms it. Nothing was read.
-                    Err(RaftError::APIError(error)) => Err(ProposeError::NotLeader { leader: Some(error.to_string()) }),
-                    Err(RaftError::Fatal(error)) => Err(ProposeError::Stopped(error.to_string())),
-                }
-            }
-        };
-        self.leader_reads.join(ask).await
     }
 
     async fn ask_read_index(&self, link: &Arc<Link>, deadline: Instant) -> Result<u64, ProposeError> {

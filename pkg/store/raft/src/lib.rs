@@ -45,6 +45,7 @@ mod checkpoint;
 mod checkpointer;
 mod complete;
 mod config;
+mod confirm;
 mod core;
 mod directory;
 mod disk;

@@ -150,8 +150,7 @@ impl Node {
     pub async fn ready(&self, within: Duration) -> Result<(), ProposeError> {
         let ready = async {
             loop {
-                let votes = self.core.members_here().iter().any(|member| member.id == self.id() && member.voter);
-                if votes && self.core.read_barrier().await.is_ok() {
+                if self.core.is_full_voter() && self.core.read_barrier().await.is_ok() {
                     return Ok(());
                 }
                 if self.is_removed() {

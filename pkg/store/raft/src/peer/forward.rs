@@ -25,7 +25,7 @@ pub(crate) fn propose(link: &Arc<Link>, transaction: Bytes, limit: Duration) -> 
 }
 
 /// Sends writes and passes every answer on when it arrives.
-async fn send(link: Arc<Link>, batch: Vec<Proposal>, limit: Duration) {
+pub(crate) async fn send(link: Arc<Link>, batch: Vec<Proposal>, limit: Duration) {
     let (transactions, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|p| (p.transaction, p.done)).unzip();
     let mut replies = match ask(&link, transactions, limit).await {
         Ok(replies) => replies,
@@ -43,7 +43,7 @@ async fn send(link: Arc<Link>, batch: Vec<Proposal>, limit: Duration) {
 /// The leader's answers, in the order of the writes.
 enum Replies {
     Arriving(Streaming<proto::ProposeReply>),
-    /// From an earlier version.
+    /// From an earlier version; empty after a missing reply.
     Complete(std::vec::IntoIter<Answer>),
 }
 
@@ -54,14 +54,13 @@ impl Replies {
             Self::Complete(answers) => return answers.next().unwrap_or(Err(ProposeError::Timeout)),
         };
         match timeout(limit, arriving.message()).await {
-            Ok(Ok(Some(reply))) => wire::read_propose_reply(reply),
-            // The leader has received the write, so its fate is unknown.
-            Ok(Err(status)) => {
-                link.failed(&status);
-                Err(ProposeError::Timeout)
-            }
-            Ok(Ok(None)) | Err(_) => Err(ProposeError::Timeout),
+            Ok(Ok(Some(reply))) => return wire::read_propose_reply(reply),
+            Ok(Err(status)) => drop(link.failed(&status)),
+            Ok(Ok(None)) | Err(_) => {}
         }
+        // The leader has received the writes, so their fates are unknown. A late reply must not go to the next write.
+        *self = Self::Complete(Vec::new().into_iter());
+        Err(ProposeError::Timeout)
     }
 }
 

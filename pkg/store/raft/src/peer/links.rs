@@ -31,6 +31,7 @@ use super::{
 };
 use crate::batch::Batches;
 use crate::identity::Identity;
+use crate::rounds::Rounds;
 use crate::timing::Timeouts;
 use crate::types::PeerNode;
 
@@ -117,6 +118,7 @@ impl Links {
             address: address.to_owned(),
             links: self.clone(),
             writes: Arc::default(),
+            heartbeats: Arc::default(),
             state: Arc::default(),
             failing: AtomicBool::new(false),
         };
@@ -181,6 +183,8 @@ pub(crate) struct Link {
     links: Arc<Links>,
     /// Writes on their way to this peer.
     pub(crate) writes: Arc<Batches>,
+    /// The heartbeats for reads; one is on its way at a time.
+    pub(crate) heartbeats: Arc<Rounds>,
     /// Locked while connecting, so that only one connection is opened.
     state: Arc<tokio::sync::Mutex<State>>,
 }

@@ -12,6 +12,7 @@ mod follower;
 mod group;
 mod install;
 mod integrity;
+mod late_replies;
 mod leadership;
 mod left_open;
 mod log;

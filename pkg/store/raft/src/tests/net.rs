@@ -54,6 +54,13 @@ impl Net {
         }
     }
 
+    /// Lets the traffic from one member to another pass again, with all that has waited.
+    pub(super) fn mend(&self, from: u64, to: u64) {
+        self.change(|state| {
+            state.cut.remove(&(from, to));
+        });
+    }
+
     pub(super) fn heal(&self) {
         self.change(|state| state.cut.clear());
     }
