@@ -50,6 +50,9 @@ need_scenario_packages() {
     need ps procps
     # Containers can grow its file systems.
     need mkfs.xfs xfsprogs
+    need crun crun
+    need docker-registry docker-registry
+    need skopeo skopeo
     install_missing
 }
 

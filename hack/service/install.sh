@@ -7,6 +7,7 @@
 #
 # Environment:
 #   CORACLE_*                     environment of the service, stored in /etc/coracle/coracle[-agent].env for root only
+#   HTTPS_PROXY, HTTP_PROXY, NO_PROXY   stored there as well, for image pulls and other requests to the outside
 #   INSTALL_CORACLE_BIN_DIR       folder for the programs (default: /usr/local/bin)
 #   INSTALL_CORACLE_SKIP_ENABLE   do not start the service at boot
 #   INSTALL_CORACLE_SKIP_START    do not start the service now
@@ -129,13 +130,18 @@ put_unit() {
     rm -f "$unit"
 }
 
-# Without variables, an existing file stays.
+# Keeps the stored variables of a kind, CORACLE_* or proxies, unless this run has some of that kind.
 put_environment() {
-    variables=$(env | grep '^CORACLE_' | sort || true)
+    file=$root$etc_dir/$name.env
+    variables=$(for kind in '^CORACLE_' '^((HTTPS?|NO)_PROXY|(https?|no)_proxy)='; do
+        given=$(env | grep -E "$kind" | sort)
+        if [ -n "$given" ]; then printf '%s\n' "$given"; else grep -sE "$kind" "$file" || true; fi
+    done)
     [ -n "$variables" ] || return 0
+    others=$(grep -svE '^(CORACLE_|((HTTPS?|NO)_PROXY|(https?|no)_proxy)=)' "$file" || true)
     mkdir -p "$root$etc_dir"
-    (umask 077 && printf '%s\n' "$variables" >"$root$etc_dir/$name.env.new")
-    mv -f "$root$etc_dir/$name.env.new" "$root$etc_dir/$name.env"
+    (umask 077 && printf '%s\n' "$variables" ${others:+"$others"} >"$file.new")
+    mv -f "$file.new" "$file"
 }
 
 start_service() {

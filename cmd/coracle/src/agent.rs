@@ -41,11 +41,13 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     node.ips =
         identity::node_addresses(options.node.node_ip, node.network.cluster_cidr.families(), Some(&options.server))?;
     node.options.flannel_backend = Some(info.flannel_backend.clone());
+    node.options.images.embedded_registry |= info.embedded_registry;
+    node.disable.extend(info.disabled.iter().cloned());
 
     let shutdown = Shutdown::new();
     let servers = joined.connect(&shutdown)?;
     let (identity, clients) = joined.kubelet_tls(node.ips.iter().copied().collect(), &servers, &shutdown)?;
-    let tls = KubeletTls { identity, clients };
+    let tls = KubeletTls { identity, clients, for_peers: joined.peer_tls() };
     let clients = NodeClients {
         kubelet: servers.client("kubelet"),
         proxy: servers.client("kube-proxy"),

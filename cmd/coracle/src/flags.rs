@@ -11,12 +11,19 @@ use ipnet::IpNet;
 
 pub mod authentication;
 pub mod config_file;
+mod config_flags;
+mod config_keys;
+mod config_sources;
 mod config_values;
+pub mod images;
 pub mod joining;
+pub mod k3s;
 pub mod keys;
 mod lost_nodes;
 pub mod manual;
 pub mod network;
+mod node;
+mod resources;
 pub mod scheduler;
 pub mod security;
 mod shared_settings;
@@ -26,6 +33,7 @@ pub mod virtual_addresses;
 
 pub use joining::{AgentOptions, MemberOptions, TokenArguments};
 pub use network::NetworkOptions;
+pub use node::NodeOptions;
 pub use scheduler::SchedulerOptions;
 use snapshots::{ResetOptions, SnapshotArguments, SnapshotOptions};
 
@@ -54,7 +62,10 @@ pub enum Command {
     Certificate(keys::CertificateArguments),
     /// Encrypt Secrets in the store, and replace their key
     SecretsEncrypt(keys::SecretsArguments),
+    /// Import and list the images of this node
+    Image(images::ImageArguments),
     /// Save, list, delete and restore snapshots of the cluster
+    #[command(alias = "etcd-snapshot")]
     Snapshot(SnapshotArguments),
     /// Run only the scheduler, against any API server
     Scheduler(SchedulerOptions),
@@ -75,11 +86,15 @@ pub enum Command {
     },
     /// Print the manual page docs/flags.md
     #[command(hide = true)]
-    Flags,
+    Flags {
+        /// Print docs/from-k3s.md instead
+        #[arg(long)]
+        k3s: bool,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(args_conflicts_with_subcommands = true, after_help = k3s::HELP)]
 pub struct ServerOptions {
     #[command(subcommand)]
     pub action: Option<joining::ServerAction>,
@@ -126,13 +141,29 @@ pub struct ServerOptions {
     /// Do not run the controllers in this process
     #[arg(long, help_heading = "Parts")]
     pub disable_controller_manager: bool,
-    /// Packaged components to leave out: dns, proxy, ingress (Ingresses and Gateways, with the classes coracle),
+    /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClass local-path),
-    /// peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
+    /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
     /// and tokens on disk, to start them while no server answers)
-    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "ingress", "local-storage", "offline-secrets", "peer-checks", "proxy", "servicelb"], help_heading = "Parts")]
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = PARTS, help_heading = "Parts")]
     pub disable: Vec<String>,
+    /// Parts that agents leave out from their next start, whatever their own flags say: dns, network-policy, proxy
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "network-policy", "proxy"], help_heading = "Parts")]
+    pub disable_on_agents: Vec<String>,
 }
+
+/// The values of `--disable`. Agents accept all, so that they can share a file with servers.
+const PARTS: [&str; 9] = [
+    "dns",
+    "ingress",
+    "local-storage",
+    "network-policy",
+    "offline-secrets",
+    "peer-checks",
+    "proxy",
+    "runtimes",
+    "servicelb",
+];
 
 #[derive(Clone, Debug, Args)]
 pub struct CommonOptions {
@@ -174,80 +205,12 @@ pub struct ApiOptions {
     /// File mode of that kubeconfig, in octal
     #[arg(long, value_name = "MODE", default_value = "600", value_parser = parse_mode)]
     pub write_kubeconfig_mode: u32,
+    /// Group of that kubeconfig, by its name in /etc/group or its number
+    #[arg(long, value_name = "GROUP", value_parser = parse_group)]
+    pub write_kubeconfig_group: Option<u32>,
     /// Optional API version to serve, such as scheduling.k8s.io/v1beta1=true; may be repeated. Use the same on every server
     #[arg(long, value_name = "VERSION=BOOL", value_delimiter = ',', value_parser = parse_api_version)]
     pub runtime_config: Vec<(String, bool)>,
-}
-
-#[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Node")]
-pub struct NodeOptions {
-    /// Node name [default: the host name]
-    #[arg(long, value_name = "NAME", env = "CORACLE_NODE_NAME")]
-    pub node_name: Option<String>,
-    /// Node IP address; in dual-stack clusters one of each family, separated by a comma [default: the source address of
-    /// the default route or else of a network interface, for each family of the cluster]
-    #[arg(long, value_name = "IP")]
-    pub node_ip: Option<PerFamily<IpAddr>>,
-    /// Label for the node at registration, KEY=VALUE; may be repeated
-    #[arg(long, value_name = "LABEL", value_delimiter = ',')]
-    pub node_label: Vec<String>,
-    /// Taint for the node at registration, KEY=VALUE:EFFECT; may be repeated
-    #[arg(long, value_name = "TAINT", value_delimiter = ',')]
-    pub node_taint: Vec<String>,
-    /// Socket of an existing CRI runtime [default: Coracle starts its own containerd]
-    #[arg(long, value_name = "SOCKET")]
-    pub container_runtime_endpoint: Option<String>,
-    /// Port of the kubelet API
-    #[arg(long, value_name = "PORT", default_value_t = 10250)]
-    pub kubelet_port: u16,
-    /// Maximum number of pods on the node
-    #[arg(long, value_name = "COUNT", default_value_t = 110)]
-    pub max_pods: u32,
-    /// Eviction thresholds. Below a threshold, the node removes unused images and then evicts pods. Signals:
-    /// memory.available, nodefs.available, nodefs.inodesFree, imagefs.available, imagefs.inodesFree, pid.available
-    #[arg(long, value_name = "LIST", default_value_t = kubelet::config::Thresholds::default())]
-    pub eviction_hard: kubelet::config::Thresholds,
-    /// Folder with manifests of static pods
-    #[arg(long, value_name = "DIR")]
-    pub pod_manifest_path: Option<PathBuf>,
-    /// Pod network between nodes: vxlan, host-gw (all nodes on one link), or none to install another CNI plugin
-    /// [default: vxlan; agents use the servers' setting]
-    #[arg(long, value_name = "BACKEND", value_parser = ["vxlan", "host-gw", "none"])]
-    pub flannel_backend: Option<String>,
-    /// Network interface for traffic between nodes [default: the one with the node's address]
-    #[arg(long, value_name = "NAME")]
-    pub flannel_iface: Option<String>,
-    /// Time that pods get to stop when the machine shuts down, critical pods last; 0 disables this
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
-    pub shutdown_grace_period: Duration,
-    /// Part of --shutdown-grace-period that is reserved for critical pods
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
-    pub shutdown_grace_period_critical_pods: Duration,
-    /// Folder for sockets and other files that do not outlive a reboot
-    #[arg(long, value_name = "DIR", default_value = "/run/coracle")]
-    pub run_dir: PathBuf,
-}
-
-impl NodeOptions {
-    /// The pod network between nodes.
-    pub fn flannel_backend(&self) -> &str {
-        self.flannel_backend.as_deref().unwrap_or("vxlan")
-    }
-
-    /// The time that pods get when the machine shuts down; `None` if that is disabled.
-    pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::Grace>, String> {
-        let (total, critical) = (self.shutdown_grace_period, self.shutdown_grace_period_critical_pods);
-        if total.is_zero() {
-            return Ok(None);
-        }
-        if critical > total {
-            return Err(format!(
-                "--shutdown-grace-period-critical-pods {critical:?} is a part of --shutdown-grace-period {total:?}, and longer"
-            ));
-        }
-        Ok(Some(kubelet::shutdown::Grace { total, critical }))
-    }
 }
 
 /// Flags of a component that runs as a separate process.
@@ -313,6 +276,12 @@ fn parse_api_version(text: &str) -> Result<(String, bool), String> {
         (true, other) => Err(format!("{other} is neither true nor false")),
         (false, _) => Err(format!("{version} is not optional; {} are", known.join(" and "))),
     }
+}
+
+fn parse_group(text: &str) -> Result<u32, String> {
+    let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
+    let listed = groups.lines().find_map(|line| line.strip_prefix(text)?.strip_prefix(':')?.split(':').nth(1));
+    listed.unwrap_or(text).parse().map_err(|_| "no such group in /etc/group".to_owned())
 }
 
 fn parse_mode(text: &str) -> Result<u32, String> {

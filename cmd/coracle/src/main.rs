@@ -12,7 +12,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
-use crate::commands::{check_config, installed_programs, keys, loops, reset, snapshot, status, store, token};
+use crate::commands::{check_config, image, installed_programs, keys, loops, reset, snapshot, status, store, token};
+use crate::flags::config_file::Expanded;
 use crate::flags::joining::ServerAction;
 use crate::flags::{Cli, Command, ServerOptions, config_file};
 
@@ -27,13 +28,16 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
-            ExitCode::FAILURE
+            // As for a wrong flag.
+            let is_usage = error.downcast_ref::<config_file::Problems>().is_some_and(|problems| problems.is_usage);
+            if is_usage { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
     }
 }
 
 fn run() -> anyhow::Result<()> {
-    let arguments = config_file::expand(std::env::args_os().collect())?;
+    let Expanded { arguments, notes } = config_file::expand(std::env::args_os().collect())?;
+    let log_notes = || notes.iter().for_each(|note| tracing::info!("{note}"));
     match Cli::parse_from(arguments).command {
         Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name }), .. }) => {
             on_runtime("warn", async move { status::remove(&admin, &name).await })
@@ -42,8 +46,15 @@ fn run() -> anyhow::Result<()> {
         Command::Server(options) if options.reset.cluster_reset => {
             on_runtime(&options.common.log_level, async { reset::run(&options) })
         }
-        Command::Server(options) => on_runtime(&options.common.log_level.clone(), server::run(options)),
-        Command::Agent(options) => on_runtime(&options.common.log_level.clone(), agent::run(options)),
+        Command::Server(options) => on_runtime(&options.common.log_level.clone(), async {
+            log_notes();
+            server::run(options).await
+        }),
+        Command::Agent(options) => on_runtime(&options.common.log_level.clone(), async {
+            log_notes();
+            agent::run(options).await
+        }),
+        Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Store(arguments) => on_runtime("warn", store::run(arguments.command)),
         Command::Token(arguments) => on_runtime("warn", token::run(arguments.command)),
@@ -59,8 +70,8 @@ fn run() -> anyhow::Result<()> {
             clap_complete::generate(shell, &mut Cli::command(), "coracle", &mut std::io::stdout());
             Ok(())
         }
-        Command::Flags => {
-            print!("{}", flags::manual::page());
+        Command::Flags { k3s } => {
+            print!("{}", if k3s { flags::k3s::manual::page() } else { flags::manual::page() });
             Ok(())
         }
     }

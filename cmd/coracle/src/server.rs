@@ -1,5 +1,6 @@
 //! `coracle server`: the control plane in one process, with a node beside it.
 
+mod addons;
 mod admit_servers;
 mod api_server;
 mod authentication;
@@ -120,6 +121,7 @@ async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<C
     options.encryption.secrets_encryption_key_file.as_deref().map(pki::SecretKey::read_file).transpose()?;
     reset::check_leftovers(&options.common.data_dir, &options.shared_settings())?;
     let node = local_node::describe(options)?;
+    node.proxies().install();
     virtual_addresses::check(options, &node).await?;
     let runnable_node = match options.disable_agent {
         true => None,
@@ -193,6 +195,7 @@ impl Running<'_> {
     fn start_loops(&self, snapshots: SnapshotKeeper) -> anyhow::Result<()> {
         let shutdown = &self.stages.loops;
         remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
+        addons::start(self.context, &self.admin, shutdown);
         dns_service::start(&self.context.options, self.admin.clone(), shutdown);
         ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
         snapshots::start_schedule(snapshots, &self.context.options.snapshots, self.admin.clone(), shutdown);

@@ -14,6 +14,7 @@ mod drive;
 mod group;
 mod growth;
 mod hollow;
+mod images;
 mod load;
 mod network;
 mod nginx;
@@ -56,6 +57,12 @@ enum Options {
     Churn(churn::Options),
     /// Measure the cost of the largest requests, and the delays of other clients meanwhile
     Growth(growth::Options),
+    /// Measure the start of a pod with a large image, from a registry and from another node
+    Images {
+        /// File for the rows, as JSON
+        #[arg(long, default_value = "build/bench-images.json")]
+        output: PathBuf,
+    },
     /// Compare three members with one, and measure an agent
     Group(GroupOptions),
     /// Measure the failed requests of an application's clients when machines fail or restart
@@ -139,6 +146,7 @@ fn main() -> ExitCode {
         Options::Api(options) => run_api(&options),
         Options::Node { .. }
         | Options::Network { .. }
+        | Options::Images { .. }
         | Options::Churn(_)
         | Options::Growth(_)
         | Options::Group(_)
@@ -148,6 +156,7 @@ fn main() -> ExitCode {
             return e2e::host::enter();
         }
         Options::Node { output } => run(node::all, &output),
+        Options::Images { output } => run(images::all, &output),
         Options::Network { output } => run(network::all, &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),

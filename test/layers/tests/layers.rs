@@ -46,6 +46,7 @@ const LAYERS: &[(u8, &[&str])] = &[
         &[
             "controller",
             "scheduler",
+            "addons",
             "kubelet",
             "proxy",
             "dns",
@@ -106,6 +107,7 @@ const LOOPS: &[&str] = &[
     "kubelet-images",
     "controller",
     "scheduler",
+    "addons",
     "kubelet",
     "proxy",
     "dns",

@@ -107,7 +107,7 @@ def without_own_annotations(text: str) -> str:
     return text
 
 
-def observations(pod: Json, node: str, allocatable: str) -> list[str]:
+def observations(pod: Json, node: str) -> list[str]:
     """The pod's status and the output of its containers, without what differs from node to node."""
     status, metadata = pod["status"], pod["metadata"]
     lines = [f"status {key}: {status.get(key)}" for key in ("phase", "reason", "qosClass")]
@@ -126,8 +126,6 @@ def observations(pod: Json, node: str, allocatable: str) -> list[str]:
         lines += [f"{name} sees: {line}" for line in seen.splitlines()]
     text = "\n".join(lines).replace(metadata["uid"], "UID")
     text = re.sub(r"eyJ[\w-]+\.([\w-]+)\.[\w-]+", claims_of, without_own_annotations(text))
-    # A container without a memory limit is told the node's allocatable memory, from which only upstream subtracts its eviction threshold.
-    text = text.replace(allocatable, "ALLOCATABLE")
     # Upstream writes the options of resolv.conf in a random order.
     text = re.sub(r"(?<= sees: options ).*", lambda found: " ".join(sorted(found[0].split())), text)
     for pattern, stand_in in [
@@ -138,13 +136,6 @@ def observations(pod: Json, node: str, allocatable: str) -> list[str]:
     ]:
         text = re.sub(pattern, stand_in, text)
     return text.splitlines()
-
-
-def allocatable_memory(server: Server, node: str) -> str:
-    """In bytes."""
-    memory = server.send("GET", f"/api/v1/nodes/{node}").body["status"]["allocatable"]["memory"]
-    number, unit = re.fullmatch(r"(\d+)(|Ki|Mi|Gi)", memory).groups()
-    return str(int(number) * 1024 ** ["", "Ki", "Mi", "Gi"].index(unit))
 
 
 def compare(number: int, spec: Json) -> list[str] | None:
@@ -160,7 +151,7 @@ def compare(number: int, spec: Json) -> list[str] | None:
         path = f"/api/v1/namespaces/{node}/pods/{name}"
         while not is_settled(pod := server.send("GET", path).body) and time.monotonic() < deadline:
             time.sleep(0.5)
-        sides.append(observations(pod, node, allocatable_memory(server, node)))
+        sides.append(observations(pod, node))
         server.send("DELETE", path)
     lines = list(difflib.unified_diff(*sides, n=0))[2:]
     return [("here: " if line[0] == "-" else "upstream: ") + line[1:] for line in lines if line[0] in "+-"]
@@ -186,7 +177,13 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--only", default="")
     options = parser.parse_args()
-    prepare(Server(os.environ["KUBECONFIG"]))
+    server = Server(os.environ["KUBECONFIG"])
+    prepare(server)
+    for field in ("capacity", "allocatable"):
+        here, upstream = (server.send("GET", f"/api/v1/nodes/{node}").body["status"][field] for node in NODES)
+        print(f"{field}: {here}" if here == upstream else f"{field} differs:\n    here: {here}\n    upstream: {upstream}")
+        if here != upstream:
+            return 1
     pods = [(f"seed {seed}", Generator(seed).spec()) for seed in range(options.seed, options.seed + options.count)]
     pods += from_corpus(options.corpus) if options.corpus else []
     pods = [(origin, spec) for origin, spec in pods if re.search(options.only, origin)]

@@ -26,9 +26,10 @@ pub fn start(
     let own_node = Informers::new(clients.kubelet.clone(), shutdown.clone());
     network::start_pods(node, &checked.cni, own_node.clone(), shutdown)?;
     let policies = services::start_policies(node, clients.policies, shutdown);
-    kubelet::start(checked, node, clients.kubelet, policies, tls, shutdown)?;
-    let conditions = Conditions::new(own_node, &node.name, shutdown);
     let informers = node.saved_informers("proxy", clients.proxy, shutdown);
+    let connections = kubelet::Connections { client: clients.kubelet, policies, nodes: informers.clone(), tls };
+    kubelet::start(checked.kubelet, node, connections, shutdown)?;
+    let conditions = Conditions::new(own_node, &node.name, shutdown);
     services::start_peer_checks(node, informers.clone(), shutdown);
     services::start_proxy(node, informers.clone(), &conditions, shutdown);
     services::start_dns(node, clients.dns, informers, &conditions, shutdown);

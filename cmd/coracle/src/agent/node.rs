@@ -6,11 +6,10 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail};
 use client::{Client, Informers};
 use component_base::Shutdown;
+use component_base::proxy::Proxies;
 use families::PerFamily;
-use k8s_openapi::api::core::v1::Taint;
 use kubelet::config::Runtime;
 
-use crate::agent::labels::{parse_label, parse_taint};
 use crate::flags::{NetworkOptions, NodeOptions};
 use crate::system::requirements::is_installed;
 
@@ -34,14 +33,14 @@ pub struct LocalNode {
 pub struct KubeletTls {
     pub identity: pki::Identity,
     pub clients: pki::ClientVerifier,
+    /// The authorities of other kubelets, and the identity that this node shows them.
+    pub for_peers: (pki::Roots, pki::Identity),
 }
 
 /// A node whose flags and machine passed all checks.
 pub struct CheckedNode {
-    pub runtime: Runtime,
-    pub labels: Vec<(String, String)>,
-    pub taints: Vec<Taint>,
-    pub shutdown: Option<kubelet::shutdown::Settings>,
+    /// Without the connections to the cluster.
+    pub kubelet: kubelet::Config,
     pub cni: CniFolders,
 }
 
@@ -73,17 +72,12 @@ impl CheckedNode {
         if (!node.is_disabled("proxy") || options.flannel_backend() != "none") && !is_installed("nft") {
             bail!("nft is not on PATH; install it (apt-get install nftables)");
         }
-        let labels = options.node_label.iter().map(|text| parse_label(text)).collect::<anyhow::Result<_>>()?;
-        let taints = options.node_taint.iter().map(|text| parse_taint(text)).collect::<anyhow::Result<_>>()?;
-        let grace = options.shutdown_grace().map_err(anyhow::Error::msg)?;
-        let switch = kubelet::shutdown::Switch::default();
-        let shutdown = grace.map(|grace| kubelet::shutdown::Settings { grace, switch, logind: true });
-        Ok(Self { runtime, labels, taints, shutdown, cni })
+        Ok(Self { kubelet: super::kubelet::configure(node, runtime)?, cni })
     }
 
     /// How pods are stopped when the machine shuts down.
     pub fn machine_shutdown(&self) -> Option<kubelet::shutdown::Settings> {
-        self.shutdown.clone()
+        self.kubelet.node_shutdown.clone()
     }
 }
 
@@ -91,6 +85,14 @@ impl LocalNode {
     /// Informers that keep their objects on disk, so that `component` works without a server.
     pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
         Informers::new(client, shutdown.clone()).saved_in(self.data_dir.join("agent/last-known").join(component))
+    }
+
+    /// The proxies of the environment, for everything outside the cluster.
+    pub fn proxies(&self) -> Proxies {
+        let ranges = self.network.cluster_cidr.iter().chain(self.network.service_cidr.iter()).map(ToString::to_string);
+        let names = [".svc".to_owned(), format!(".{}", self.network.cluster_domain)];
+        let cluster: Vec<String> = ranges.chain(self.ips.iter().map(ToString::to_string)).chain(names).collect();
+        Proxies::read(|name| std::env::var(name).ok(), &cluster)
     }
 
     pub fn is_disabled(&self, component: &str) -> bool {
@@ -105,6 +107,16 @@ pub fn peer_network(options: &NodeOptions) -> reachability::Network {
 
 async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniFolders)> {
     if let Some(endpoint) = &node.options.container_runtime_endpoint {
+        let given = node.options.containerd.given();
+        if !given.is_empty() {
+            bail!(
+                "{}: only for the private containerd; with --container-runtime-endpoint, configure that runtime",
+                given.join(", ")
+            );
+        }
+        if !node.options.containerd.registries().is_ok_and(|registries| registries.is_empty()) {
+            tracing::warn!("registries.yaml does not apply with --container-runtime-endpoint; configure that runtime");
+        }
         let cni = CniFolders::of_runtime(endpoint).await;
         let cni = cni.with_context(|| format!("--container-runtime-endpoint {endpoint}: no runtime answers"))?;
         return Ok((Runtime::Endpoint(endpoint.clone()), cni));
@@ -117,20 +129,31 @@ async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniFold
             );
         }
     }
-    let private = private_runtime(node);
+    let private = private_runtime(node)?;
     let cni = CniFolders { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() };
-    Ok((Runtime::Private(private), cni))
+    Ok((Runtime::Private(Box::new(private)), cni))
 }
 
 /// The containerd that the kubelet starts for itself.
-fn private_runtime(node: &LocalNode) -> kubelet::containerd::Options {
+fn private_runtime(node: &LocalNode) -> anyhow::Result<kubelet::containerd::Options> {
     let (agent, run) = (node.data_dir.join("agent"), &node.options.run_dir);
     let own_network = node.options.flannel_backend() != "none";
-    kubelet::containerd::Options {
+    let flags = &node.options.containerd;
+    let options = kubelet::containerd::Options {
         root: agent.join("containerd"),
         state: run.join("containerd"),
         cni_bin_dir: if own_network { agent.join("cni/bin") } else { "/opt/cni/bin".into() },
         cni_conf_dir: if own_network { agent.join("cni/net.d") } else { "/etc/cni/net.d".into() },
         registry_config_dir: agent.join("containerd/certs.d"),
-    }
+        registries: flags.registries()?,
+        drop_in_dir: Some(flags.drop_in_dir()?),
+        runtimes: kubelet::containerd::runtimes::installed(),
+        default_runtime: flags.default_runtime.clone(),
+        snapshotter: flags.snapshotter.clone(),
+        pause_image: flags.pause_image.clone(),
+        selinux: flags.selinux,
+        proxies: node.proxies(),
+    };
+    options.check()?;
+    Ok(options)
 }

@@ -1,7 +1,6 @@
 //! The node's part of Services: checks of peers, proxy, DNS and network policies.
 
 use std::net::IpAddr;
-use std::path::Path;
 
 use client::{Client, Informers};
 use component_base::Shutdown;
@@ -63,7 +62,7 @@ pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions:
         health,
         addresses: node.network.dns_addresses().iter().copied().collect(),
         domain: node.network.cluster_domain.clone(),
-        resolv_conf: Path::new(RESOLV_CONF).to_owned(),
+        resolv_conf: node.options.resolv_conf.clone().unwrap_or_else(|| RESOLV_CONF.into()),
     };
     let stop = shutdown.clone();
     data_plane::start(|| supervise_to_end("dns", shutdown, move || dns::run(config.clone(), stop.clone())));
@@ -72,6 +71,11 @@ pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions:
 /// Enforces network policies, unless another CNI plugin does.
 pub fn start_policies(node: &LocalNode, client: Client, shutdown: &Shutdown) -> Option<network_policy::Gate> {
     if node.options.flannel_backend() == "none" {
+        return None;
+    }
+    if node.is_disabled("network-policy") {
+        tracing::warn!("this node does not enforce network policies, because they are disabled");
+        shutdown.spawn(network_policy::remove_rules());
         return None;
     }
     let gate = network_policy::Gate::default();

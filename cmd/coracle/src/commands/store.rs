@@ -96,7 +96,7 @@ pub fn state_of(member: &Value, store: &Value) -> Option<String> {
 }
 
 /// A number of bytes with a unit.
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let (mut value, mut unit) = (bytes as f64, 0);
     while value >= 1024.0 && unit + 1 < units.len() {

@@ -18,6 +18,10 @@ const NAMESPACE: &str = "kube-system";
 pub async fn run(command: TokenCommand) -> anyhow::Result<()> {
     match command {
         TokenCommand::Create(options) => create(options).await,
+        TokenCommand::Generate => {
+            println!("{}", pki::random_secret()?);
+            Ok(())
+        }
         TokenCommand::List(admin) => list(&admin).await,
         TokenCommand::Delete { admin, tokens } => delete(&admin, &tokens).await,
         TokenCommand::Rotate { admin, data_dir } => rotate(&admin, &data_dir).await,

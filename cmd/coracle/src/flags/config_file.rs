@@ -3,41 +3,52 @@
 //! all files.
 //!
 //! Servers and agents use every key that is one of their flags. Commands for administrators use only the locations of
-//! files.
+//! files. [`k3s`] translates the settings of other programs.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context as _, bail};
-use clap::ArgAction::Append;
+use anyhow::bail;
 use clap::{Arg, Command, CommandFactory as _};
 
-use super::Cli;
-use super::config_values::{self, Setting};
+use super::config_flags::Flags;
+pub use super::config_flags::Problems;
+use super::config_sources::{config_path, files, merged};
+use super::config_values::Setting;
+use super::{Cli, config_keys, k3s};
 
-const DEFAULT_PATH: &str = "/etc/coracle/config.yaml";
-/// The commands whose flags are valid keys.
-const COMMANDS: [&str; 3] = ["server", "agent", "snapshot"];
-/// The commands for administrators that read the file, and the keys that they use, each with its flag there.
-const ADMIN_COMMANDS: [&str; 5] = ["snapshot", "status", "store", "token", "check-config"];
-const PLACES: [(&str, &str); 5] = [
-    ("data-dir", "data-dir"),
-    ("snapshot-dir", "snapshot-dir"),
-    ("node-name", "node-name"),
-    ("kubeconfig", "kubeconfig"),
-    ("write-kubeconfig", "kubeconfig"),
+/// The commands for administrators that read the file.
+const ADMIN_COMMANDS: [&str; 9] = [
+    "snapshot",
+    "etcd-snapshot",
+    "status",
+    "store",
+    "token",
+    "check-config",
+    "image",
+    "certificate",
+    "secrets-encrypt",
 ];
-/// Anything larger is not a configuration file.
-const SIZE_MAX: u64 = 1 << 20;
 
-/// Inserts the keys of the configuration file as flags, right after the command.
-pub fn expand(arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
+/// A command line with only Coracle's own flags.
+#[derive(Debug)]
+pub struct Expanded {
+    pub arguments: Vec<OsString>,
+    /// Lines for the log, about settings that have no meaning here.
+    pub notes: Vec<String>,
+}
+
+/// Inserts the keys of the configuration file as flags, right after the command, and translates the settings of k3s.
+pub fn expand(arguments: Vec<OsString>) -> anyhow::Result<Expanded> {
     let mut cli = Cli::command();
     // Adds global flags to all subcommands.
     cli.build();
+    let word = |at: usize| arguments.get(at).and_then(|word| word.to_str()).unwrap_or_default();
+    if let Some(replacement) = k3s::replaced_command(word(1), word(2)) {
+        bail!(Problems { all: vec![format!("there is no `{} {}`: {replacement}", word(1), word(2))], is_usage: true });
+    }
     let expanded = with_settings(&cli, arguments)?;
-    Ok(plain_switches(&cli, expanded))
+    Ok(Expanded { arguments: plain_switches(&cli, expanded.arguments), ..expanded })
 }
 
 /// Turns `--switch=true` into `--switch` and removes `--switch=false`, two forms that Kubernetes' own programs accept.
@@ -48,12 +59,12 @@ fn plain_switches(cli: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
             return Some(argument);
         };
         let is_switch = |known: &Arg| known.get_long() == Some(name) && !known.get_action().takes_values();
-        match value {
+        match k3s::boolean(value) {
             _ if !command.get_arguments().any(is_switch) => Some(argument),
-            "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(format!("--{name}").into()),
-            "0" | "f" | "F" | "false" | "False" | "FALSE" => None,
+            Some(true) => Some(format!("--{name}").into()),
+            Some(false) => None,
             // The command line's parser reports the error.
-            _ => Some(argument),
+            None => Some(argument),
         }
     };
     let mut ours = arguments;
@@ -62,40 +73,56 @@ fn plain_switches(cli: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
     ours.into_iter().filter_map(plain).chain(rest).collect()
 }
 
-fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
+fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<Expanded> {
     let (at, command) = named(cli, &arguments);
-    let Some(first) = arguments.get(1).and_then(|first| first.to_str()).filter(|_| at > 0) else {
-        return Ok(arguments);
-    };
-    let runs = at == 1 && matches!(first, "server" | "agent");
-    if !runs && first != "server" && !ADMIN_COMMANDS.contains(&first) {
-        return Ok(arguments);
-    }
+    let first = arguments.get(1).and_then(|first| first.to_str()).filter(|_| at > 0).unwrap_or_default().to_owned();
+    let runs = at == 1 && matches!(first.as_str(), "server" | "agent");
     let (path, explicit) = config_path(&arguments);
+    if !runs && first != "server" && !ADMIN_COMMANDS.contains(&first.as_str()) {
+        return Ok(Expanded { arguments, notes: Vec::new() });
+    }
     let files = files(&path, explicit)?;
     // The file may hold a token. Users with a kubeconfig of their own need no access to it.
     if !runs && !explicit && files.iter().any(|file| is_private(file)) {
-        return Ok(arguments);
+        return Ok(Expanded { arguments, notes: Vec::new() });
     }
-    let settings = merged(&files)?;
-    let own: Vec<&str> = command.get_arguments().filter_map(|flag| flag.get_long()).collect();
-    // Keys of servers and agents are both valid, so that one file can describe every machine of a cluster.
-    let mut pairs: Vec<(&str, &str)> = match runs {
-        true => own.iter().filter(|flag| **flag != "config").map(|flag| (*flag, *flag)).collect(),
-        false => PLACES.into_iter().filter(|(_, flag)| own.contains(flag)).collect(),
-    };
-    pairs.sort_unstable();
-    let mut taken = given_flags(&arguments);
-    let mut expanded: Vec<OsString> = arguments[..=at].to_vec();
-    for (key, flag) in pairs {
-        let Some((value, file)) = settings.get(key).filter(|_| !taken.iter().any(|taken| taken == flag)) else {
-            continue;
-        };
-        expanded.extend(flags(command, flag, value).with_context(|| file.display().to_string())?);
-        taken.push(flag.to_owned());
+    let mut flags = Flags::new(command, given_flags(&arguments));
+    let (mut rest, settings) = (arguments.split_off(at + 1), merged(&files)?);
+    for (key, (setting, file)) in &settings {
+        let is_map = (*setting == Setting::Map)
+            .then(|| format!("key {key:?}: expected a string, a number, true, false or a list, not a map"));
+        if let Some(problem) = config_keys::unknown(cli, key).or(is_map) {
+            flags.refuse(format!("{}: {problem}", file.display()), false);
+        }
     }
-    expanded.extend_from_slice(&arguments[at + 1..]);
-    Ok(expanded)
+    match runs {
+        true => flags.add_all(&settings, &take_foreign(command, &mut rest)),
+        false => flags.add_places(&settings),
+    }
+    arguments.extend(flags.arguments()?.into_iter().map(OsString::from).chain(rest));
+    Ok(Expanded { arguments, notes: flags.notes() })
+}
+
+/// Removes the settings of k3s from a command line.
+fn take_foreign(command: &Command, arguments: &mut Vec<OsString>) -> Vec<(&'static k3s::table::Row, Vec<String>)> {
+    let (mut found, mut rest) = (Vec::new(), std::mem::take(arguments).into_iter());
+    while let Some(argument) = rest.next() {
+        let text = argument.to_str().unwrap_or_default();
+        let (flag, value) = text.split_once('=').map_or((text, None), |(flag, value)| (flag, Some(value.to_owned())));
+        let row = flag.strip_prefix("--").or((flag == "-v").then_some("v")).and_then(k3s::table::foreign);
+        let value = row.and_then(|row| match row.is_switch {
+            true => value.or_else(|| Some("true".to_owned())),
+            false => value.or_else(|| Some(rest.next()?.to_string_lossy().into_owned())),
+        });
+        match row.zip(value) {
+            Some((row, value)) => found.push((row, vec![value])),
+            None => {
+                let own_value = takes_next(command, text).then(|| rest.next()).flatten();
+                arguments.extend([argument].into_iter().chain(own_value));
+            }
+        }
+    }
+    found
 }
 
 /// The value of a key in this machine's configuration file, for commands that run another program.
@@ -143,101 +170,6 @@ fn takes_next(command: &Command, flag: &str) -> bool {
     command.get_arguments().find(is_meant).is_some_and(|known| known.get_action().takes_values())
 }
 
-fn config_path(arguments: &[OsString]) -> (PathBuf, bool) {
-    let texts: Vec<String> = arguments.iter().map(|a| a.to_string_lossy().into_owned()).collect();
-    for (index, text) in texts.iter().enumerate() {
-        if let Some(path) = text.strip_prefix("--config=") {
-            return (path.into(), true);
-        }
-        if (text == "--config" || text == "-c") && index + 1 < texts.len() {
-            return (texts[index + 1].clone().into(), true);
-        }
-    }
-    match std::env::var_os("CORACLE_CONFIG_FILE") {
-        Some(path) => (path.into(), true),
-        None => (DEFAULT_PATH.into(), false),
-    }
-}
-
-/// The configuration file and its drop-ins, in the order in which they apply.
-fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    if path.exists() {
-        found.push(path.to_owned());
-    } else if explicit {
-        bail!("--config {}: no such file", path.display());
-    }
-    let mut folder = path.as_os_str().to_owned();
-    folder.push(".d");
-    if let Ok(entries) = std::fs::read_dir(&folder) {
-        let mut drop_ins: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
-        drop_ins.retain(|p| p.extension().is_some_and(|e| e == "yaml" || e == "yml"));
-        drop_ins.sort();
-        found.extend(drop_ins);
-    }
-    Ok(found)
-}
-
-type Settings = BTreeMap<String, (Setting, PathBuf)>;
-
-fn merged(files: &[PathBuf]) -> anyhow::Result<Settings> {
-    let mut settings = Settings::new();
-    for file in files {
-        let content = read(file).with_context(|| file.display().to_string())?;
-        for (key, value) in content {
-            let (name, append) = match key.strip_suffix('+') {
-                Some(name) => (name.to_owned(), true),
-                None => (key, false),
-            };
-            known(&name).with_context(|| file.display().to_string())?;
-            let value = match (append, settings.remove(&name)) {
-                (true, Some((earlier, _))) => earlier.and(value),
-                _ => value,
-            };
-            settings.insert(name, (value, file.clone()));
-        }
-    }
-    Ok(settings)
-}
-
-fn read(file: &Path) -> anyhow::Result<BTreeMap<String, Setting>> {
-    if std::fs::metadata(file)?.len() > SIZE_MAX {
-        bail!("larger than {SIZE_MAX} bytes; is this the right file?");
-    }
-    config_values::parse(&std::fs::read(file)?)
-}
-
-/// Rejects a key that is not a flag of any command, and suggests the most similar one.
-fn known(key: &str) -> anyhow::Result<()> {
-    let cli = Cli::command();
-    let flags = COMMANDS.iter().filter_map(|command| cli.find_subcommand(command)).flat_map(Command::get_arguments);
-    let names: Vec<&str> = flags.filter_map(Arg::get_long).filter(|name| *name != "config").collect();
-    if names.contains(&key) {
-        return Ok(());
-    }
-    let nearest = names.iter().min_by_key(|name| distance(name, key)).filter(|name| distance(name, key) <= 4);
-    match nearest {
-        Some(name) => bail!("unknown key {key:?}; did you mean {name:?}?"),
-        None => bail!("unknown key {key:?}; `coracle server --help` and `coracle agent --help` list all keys"),
-    }
-}
-
-/// The Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
-}
-
 fn given_flags(arguments: &[OsString]) -> Vec<String> {
     let long = |text: &str| Some(text.strip_prefix("--")?.split('=').next()?.to_owned());
     arguments
@@ -251,18 +183,6 @@ fn given_flags(arguments: &[OsString]) -> Vec<String> {
             text => long(text),
         })
         .collect()
-}
-
-fn flags(command: &Command, key: &str, setting: &Setting) -> anyhow::Result<Vec<OsString>> {
-    let flag = |text: &String| OsString::from(format!("--{key}={text}"));
-    let is_key = |known: &&Arg| known.get_long() == Some(key);
-    let repeats = command.get_arguments().find(is_key).is_none_or(|known| matches!(known.get_action(), Append));
-    match setting {
-        // Some flags take several values in one text.
-        Setting::Texts(texts) if !repeats && texts.len() > 1 => Ok(vec![flag(&texts.join(","))]),
-        Setting::Texts(texts) => Ok(texts.iter().map(flag).collect()),
-        Setting::Map => bail!("key {key:?}: expected a string, a number, true, false or a list, not a map"),
-    }
 }
 
 #[cfg(test)]
@@ -279,13 +199,16 @@ mod tests {
         }
         let config = format!("--config={}", dir.path().join("config.yaml").display());
         let (command, extra) = match extra.split_first() {
-            Some((command, rest)) if COMMANDS.contains(command) || ADMIN_COMMANDS.contains(command) => (*command, rest),
+            Some((command, rest)) if ["server", "agent"].contains(command) || ADMIN_COMMANDS.contains(command) => {
+                (*command, rest)
+            }
             _ => ("server", extra),
         };
         let mut arguments = vec!["coracle", command, config.as_str()];
         arguments.extend(extra);
         let expanded = expand(arguments.into_iter().map(OsString::from).collect())?;
         Ok(expanded
+            .arguments
             .into_iter()
             .map(|a| a.to_string_lossy().into_owned())
             .filter(|a| !a.starts_with("--config"))
@@ -351,8 +274,8 @@ mod tests {
     fn a_switch_on_the_command_line_wins_over_the_file() {
         let off = expand_with(&[("config.yaml", "disable-agent: true")], &["--disable-agent=false"]).expect("good");
         assert!(off.is_empty(), "{off:?}");
-        let wrong = expand_with(&[("config.yaml", "disable-agent: maybe")], &[]).expect("left to the parser");
-        assert_eq!(wrong, ["--disable-agent=maybe"]);
+        let wrong = expand_with(&[("config.yaml", "disable-agent: maybe")], &[]).expect_err("refused");
+        assert!(wrong.to_string().contains("unexpected value 'maybe' for '--disable-agent'"), "{wrong}");
     }
 
     #[test]

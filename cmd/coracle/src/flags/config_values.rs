@@ -34,22 +34,13 @@ pub fn parse(bytes: &[u8]) -> anyhow::Result<BTreeMap<String, Setting>> {
     if text.trim().is_empty() {
         return Ok(BTreeMap::new());
     }
-    let explained = |error: serde_saphyr::Error| anyhow!("not a YAML map of flag names: {}", without_values(&error));
+    let explained = |error: serde_saphyr::Error| {
+        anyhow!("not a YAML map of flag names: {}", apimachinery::text::yaml_fault(&error))
+    };
     // Lists must be known before values are read as text.
     let shapes: Option<BTreeMap<String, Value>> = serde_saphyr::from_str(&text).map_err(explained)?;
     let Some(shapes) = shapes else { return Ok(BTreeMap::new()) };
     serde_saphyr::with_deserializer_from_str(&text, |yaml| Texts(&shapes).deserialize(yaml)).map_err(explained)
-}
-
-/// The place and the kind of an error. The file has tokens, so the message quotes nothing of it.
-fn without_values(error: &serde_saphyr::Error) -> String {
-    let text = error.without_snippet().to_string();
-    let kind = text.split(" at line ").next().unwrap_or_default();
-    let kind = kind.split([':', '"', '`', '\n']).next().unwrap_or_default().trim();
-    match error.location() {
-        Some(place) => format!("line {}, column {}: {kind}", place.line(), place.column()),
-        None => kind.to_owned(),
-    }
 }
 
 /// Reads a map as text, given the shape of each value.

@@ -1,9 +1,10 @@
 //! Flags of agents and joining servers, and of the commands that manage tokens and servers.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use apimachinery::text::{SettingsError, read_settings};
 use clap::{Args, Subcommand};
 
 use super::{CommonOptions, NodeOptions};
@@ -18,7 +19,7 @@ Agents get IP ranges, DNS and pod network settings from the servers. Every flag 
 /etc/coracle/config.yaml.";
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = AGENT_HELP)]
+#[command(after_help = format!("{AGENT_HELP}\n\n{}", super::k3s::HELP))]
 pub struct AgentOptions {
     #[command(flatten)]
     pub common: CommonOptions,
@@ -32,9 +33,9 @@ pub struct AgentOptions {
     /// IP address for the kubelet API to listen on
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED), help_heading = "Node")]
     pub bind_address: IpAddr,
-    /// Packaged components to leave out: dns, proxy, peer-checks (this node avoids machines that it cannot reach),
-    /// offline-secrets (this node keeps its pods' Secrets on disk, for a boot without a server)
-    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "offline-secrets", "peer-checks", "proxy"], help_heading = "Parts")]
+    /// Packaged components to leave out: dns, proxy, network-policy, peer-checks (this node avoids machines that it cannot reach),
+    /// offline-secrets (this node keeps its pods' Secrets on disk, for a boot without a server). The parts of servers are accepted, so that both can share a file
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = super::PARTS, help_heading = "Parts")]
     pub disable: Vec<String>,
 }
 
@@ -61,10 +62,7 @@ impl TokenOptions {
     /// Returns the token, if there is one.
     pub fn read(&self) -> anyhow::Result<Option<String>> {
         let Some(file) = &self.token_file else { return Ok(self.token.clone()) };
-        let named = || format!("--token-file {}", file.display());
-        let bytes = std::fs::read(file).with_context(named)?;
-        let text = apimachinery::text::read(&bytes).with_context(named)?;
-        Ok(Some(text.trim().to_owned()))
+        read_token(file).map(Some).with_context(|| format!("--token-file {}", file.display()))
     }
 }
 
@@ -82,10 +80,28 @@ pub struct MemberOptions {
     pub token: TokenOptions,
     /// Token that only lets agents join [default: the server token]
     #[arg(long, value_name = "TOKEN", env = "CORACLE_AGENT_TOKEN", hide_env_values = true)]
-    pub agent_token: Option<String>,
+    agent_token: Option<String>,
+    /// File that contains that token
+    #[arg(long = "agent-token-file", value_name = "FILE", value_parser = parse_token_file, conflicts_with = "agent_token")]
+    agent_token_of_file: Option<String>,
     /// Port for traffic between servers
     #[arg(long, value_name = "PORT", default_value_t = 2380)]
     pub peer_port: u16,
+}
+
+impl MemberOptions {
+    pub fn agent_token(&self) -> Option<&str> {
+        self.agent_token.as_deref().or(self.agent_token_of_file.as_deref())
+    }
+}
+
+fn read_token(file: &Path) -> Result<String, SettingsError> {
+    Ok(read_settings(std::fs::File::open(file)?)?.trim().to_owned())
+}
+
+fn parse_token_file(path: &str) -> Result<String, String> {
+    let token = read_token(path.as_ref()).map_err(|error| error.to_string())?;
+    if token.is_empty() { Err("the file is empty".to_owned()) } else { Ok(token) }
 }
 
 impl std::fmt::Debug for MemberOptions {
@@ -131,6 +147,8 @@ pub struct TokenArguments {
 pub enum TokenCommand {
     /// Create a token for agents and print it
     Create(TokenCreate),
+    /// Print a random token for --token or --agent-token
+    Generate,
     /// List tokens
     List(AdminOptions),
     /// Delete tokens

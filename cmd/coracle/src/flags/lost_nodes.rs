@@ -11,6 +11,15 @@ pub struct MonitorOptions {
     /// Time without a heartbeat after which a node is NotReady; at least 15s. Use the same on every server
     #[arg(long, value_name = "DURATION", default_value = "50s", value_parser = parse_grace)]
     pub node_monitor_grace_period: Duration,
+    /// Number of finished pods in the cluster above which the oldest are deleted; 0 keeps all
+    #[arg(long, value_name = "COUNT", default_value_t = controller::ENDED_PODS_MAX, help_heading = "Controllers")]
+    terminated_pod_gc_threshold: usize,
+}
+
+impl MonitorOptions {
+    pub fn ended_pods_max(&self) -> usize {
+        Some(self.terminated_pod_gc_threshold).filter(|count| *count > 0).unwrap_or(usize::MAX)
+    }
 }
 
 #[derive(Clone, Debug, Args)]

@@ -74,6 +74,9 @@ pub struct AuditOptions {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Secrets")]
 pub struct EncryptionOptions {
+    /// Refuse to start unless Secrets are encrypted. New clusters encrypt them in any case
+    #[arg(long)]
+    pub secrets_encryption: bool,
     /// File with the keys that encrypt Secrets, the same on every server: one `openssl rand -base64 32` on each line, the
     /// newest last. Snapshots then do not have the keys [default: a generated key in the data folder]
     #[arg(long, value_name = "FILE")]

@@ -98,7 +98,7 @@ pub enum Form {
 }
 
 /// Parses a size into bytes.
-fn parse_size(text: &str) -> Result<u64, String> {
+pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     let wrong = || "not a size such as 2Gi".to_owned();
     let bytes = Quantity::parse(text).map_err(|_| wrong())?.value();
     u64::try_from(bytes).map_err(|_| wrong())

@@ -57,6 +57,8 @@ impl JoinApi {
             secondary: ranges.secondary().cloned(),
             cluster_domain: network.cluster_domain.clone(),
             flannel_backend: options.node.flannel_backend().to_owned(),
+            disabled: options.disable_on_agents.clone(),
+            embedded_registry: options.node.images.embedded_registry,
             client_ca: String::new(),
             server_ca: String::new(),
             admin_epoch: String::new(),

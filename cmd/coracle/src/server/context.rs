@@ -136,7 +136,8 @@ fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::Options {
     ips.extend(options.network.service_addresses().iter());
     ips.extend(options.api.advertise_address);
     ips.extend(options.virtual_addresses.vip);
-    for name in &options.api.tls_san {
+    ips.extend(&options.node.node_external_ip);
+    for name in options.api.tls_san.iter().chain(&options.node.node_external_dns) {
         match name.parse() {
             Ok(ip) => ips.push(ip),
             Err(_) => hostnames.push(name.clone()),

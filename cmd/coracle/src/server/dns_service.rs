@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use client::{Client, Informers};
+use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
 use component_base::task::supervise;
 
@@ -22,6 +22,7 @@ pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) {
         return;
     }
     let config = dns::service::Config {
+        recorder: Recorder::new(admin.clone(), "coracle-dns", "", shutdown),
         informers: Informers::new(admin, shutdown.clone()),
         addresses: options.network.dns_addresses(),
         network: peer_network(&options.node),

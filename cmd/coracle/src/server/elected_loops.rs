@@ -43,6 +43,7 @@ pub fn start(
             client_for: Some(clients::for_controllers(server)),
             cluster_cidr: options.network.cluster_cidr,
             node_grace: options.monitor.node_monitor_grace_period,
+            ended_pods_max: options.monitor.ended_pods_max(),
             root_ca_pem: String::new(),
             identity,
             signers: None,

@@ -32,6 +32,7 @@ pub fn start(
         informers: context.saved_informers("gateway", clients::gateway(server), shutdown),
         address: options.api.bind_address,
         node: node.name.clone(),
+        cluster_domain: options.network.cluster_domain.clone(),
         pod_ranges: match node.options.flannel_backend() {
             "none" => Vec::new(),
             _ => node.network.cluster_cidr.iter().copied().collect(),

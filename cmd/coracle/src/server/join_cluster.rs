@@ -63,7 +63,7 @@ async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &st
         version: component_base::version::KUBERNETES.to_owned(),
         time: SystemClock.wall().as_secs(),
         settings: options.shared_settings(),
-        agent_token: options.member.agent_token.as_deref().map(auth::authn::join_token::hash),
+        agent_token: options.member.agent_token().map(auth::authn::join_token::hash),
     };
     let keys = cluster.request_keys(&request).await?;
     let (ca_pem, name) = (cluster.ca_pem().to_owned(), name.to_owned());

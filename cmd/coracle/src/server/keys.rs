@@ -13,12 +13,16 @@ use crate::server::context::{ServerContext, TOKEN_FILE};
 use crate::server::kubeconfig;
 
 /// Refuses to serve Secrets that this server cannot read, and says when a key file is not in use yet.
-pub fn check_secrets(pki: &Pki, storage: &Storage) -> anyhow::Result<()> {
+pub fn check_secrets(context: &ServerContext, storage: &Storage) -> anyhow::Result<()> {
+    let pki = &context.pki;
     let is_missing = |id: &String| !id.is_empty() && !pki.secret_keys().has(id);
     if let Some(id) = storage.encrypted_by_key().into_keys().find(is_missing) {
         bail!(pki::Error::SecretKeyMissing(id));
     }
     match (pki.keys().secrets_key(), pki.newest_own_key()?) {
+        (None, _) if context.options.encryption.secrets_encryption => bail!(
+            "--secrets-encryption: this cluster does not encrypt Secrets yet; start without the flag, and run `coracle secrets-encrypt enable`"
+        ),
         (None, _) => tracing::warn!(
             "Secrets are not encrypted in the store; run `coracle secrets-encrypt enable` when all servers are upgraded"
         ),

@@ -30,6 +30,9 @@ pub fn write(api: &ApiOptions, pki: &Pki) -> anyhow::Result<()> {
     if !kept {
         written.with_context(named)?;
     }
+    if api.write_kubeconfig_group.is_some() {
+        std::os::unix::fs::chown(path, None, api.write_kubeconfig_group).with_context(named)?;
+    }
     if kept || api.write_kubeconfig_mode != 0o600 {
         let mode = std::fs::Permissions::from_mode(api.write_kubeconfig_mode);
         std::fs::set_permissions(path, mode).with_context(named)?;

@@ -33,7 +33,9 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
 
 /// The kubelet's certificate is issued here, without a request to the cluster: this server would sign it anyway.
 pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
-    KubeletTls { identity: context.certificates.kubelet_serving().clone(), clients: context.pki.client_verifier() }
+    let (certificates, pki) = (&context.certificates, &context.pki);
+    let for_peers = (pki.roots(pki::Ca::Server), certificates.kubelet_client().clone());
+    KubeletTls { identity: certificates.kubelet_serving().clone(), clients: pki.client_verifier(), for_peers }
 }
 
 /// Labels the node with its role until shutdown. NodeRestriction forbids nodes to do that, so the server does it as

@@ -27,6 +27,7 @@ pub struct Controllers {
     pub cluster_cidr: PerFamily<IpNet>,
     pub root_ca_pem: String,
     pub node_grace: Duration,
+    pub ended_pods_max: usize,
     /// Distinguishes processes that want the same Lease.
     pub identity: String,
     pub signers: Option<controller::Signers>,
@@ -65,6 +66,7 @@ pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &
         root_ca_pem: controllers.root_ca_pem,
         timings,
         node_grace: controllers.node_grace,
+        ended_pods_max: controllers.ended_pods_max,
         quota_usage: Some(Arc::new(AdmissionUsage)),
         signers: controllers.signers,
         token_signer: controllers.token_signer,

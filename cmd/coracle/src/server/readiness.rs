@@ -25,9 +25,9 @@ pub async fn reach(
     // Servers that are down delay the answer, so the start waits for it only if a key is missing.
     let rotations = rotations.clone();
     let catching_up = tokio::spawn(async move { rotations.catch_up().await });
-    if keys::check_secrets(&context.pki, storage).is_err() {
+    if keys::check_secrets(context, storage).is_err() {
         catching_up.await?;
-        keys::check_secrets(&context.pki, storage)?;
+        keys::check_secrets(context, storage)?;
     }
     while let Err(error) = server.start().await {
         wait_to_retry(storage, Some(error.code()), anyhow!("{error}")).await?;

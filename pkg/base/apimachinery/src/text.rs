@@ -32,6 +32,52 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, NotText
     if rest.is_empty() { Ok(Cow::Owned(text)) } else { Err(fault(&text)) }
 }
 
+/// The place and the kind of an error in YAML. It quotes nothing of the text, which may hold passwords.
+pub fn yaml_fault(error: &serde_saphyr::Error) -> String {
+    let text = error.without_snippet().to_string();
+    let kind = text.split(" at line ").next().unwrap_or_default();
+    let kind = kind.split([':', '"', '`', '\n']).next().unwrap_or_default().trim();
+    match error.location() {
+        Some(place) => format!("line {}, column {}: {kind}", place.line(), place.column()),
+        None => kind.to_owned(),
+    }
+}
+
+/// Why a file of settings cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("larger than {SETTINGS_BYTES_MAX} bytes; is this the right file?")]
+    TooLarge,
+    #[error(transparent)]
+    NotText(#[from] NotText),
+    #[error("{0}")]
+    Yaml(String),
+}
+
+const SETTINGS_BYTES_MAX: u64 = 1 << 20;
+
+/// The text of a file of settings.
+pub fn read_settings(file: impl std::io::Read) -> Result<String, SettingsError> {
+    let mut bytes = Vec::new();
+    std::io::Read::read_to_end(&mut file.take(SETTINGS_BYTES_MAX + 1), &mut bytes)?;
+    if bytes.len() as u64 > SETTINGS_BYTES_MAX {
+        return Err(SettingsError::TooLarge);
+    }
+    Ok(read(&bytes)?.into_owned())
+}
+
+/// The settings in a file of YAML or JSON; the defaults if it is empty.
+pub fn parse_settings<T: serde::de::DeserializeOwned + Default>(file: impl std::io::Read) -> Result<T, SettingsError> {
+    let text = read_settings(file)?;
+    if text.trim().is_empty() {
+        return Ok(T::default());
+    }
+    let parsed: Option<T> = serde_saphyr::from_str(&text).map_err(|error| SettingsError::Yaml(yaml_fault(&error)))?;
+    Ok(parsed.unwrap_or_default())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

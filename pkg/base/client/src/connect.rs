@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_base::proxy;
 use http::header::USER_AGENT;
 use http::{HeaderValue, Request, Response};
 use hyper_util::client::legacy;
@@ -105,7 +106,18 @@ fn client_of(config: &Config, agent: &str) -> Result<Client, Error> {
     http.enforce_http(false);
     http.set_nodelay(true);
     http.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let transport = transport(tls_config(config)?, http, KEEP_ALIVE);
+    let connector = tower::service_fn(move |url: http::Uri| {
+        let direct = http.clone();
+        async move {
+            if url.scheme_str() == Some("https")
+                && let Some(stream) = proxy::tunnel(url.host().unwrap_or_default(), url.port_u16().unwrap_or(443)).await
+            {
+                return Ok(hyper_util::rt::TokioIo::new(stream?));
+            }
+            Ok::<_, BoxError>(tower::ServiceExt::oneshot(direct, url).await?)
+        }
+    });
+    let transport = transport(tls_config(config)?, connector, KEEP_ALIVE);
 
     let auth = |e| Error::Auth(Box::new(e));
     let agent = HeaderValue::from_str(agent).unwrap_or(HeaderValue::from_static("coracle"));

@@ -9,6 +9,7 @@ pub mod http;
 mod listener;
 pub mod logging;
 pub mod metrics;
+pub mod proxy;
 pub mod task;
 pub mod version;
 pub mod watcher;

@@ -29,10 +29,11 @@ impl FolderWatcher {
         Self::of(folders, WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO)
     }
 
+    /// Watches several folders for `events`.
     // `AsyncFd::new` is deprecated in favour of an `unsafe` constructor. Its condition holds here: an `OwnedFd` stays
     // open as long as its owner.
     #[allow(deprecated)]
-    fn of<'a>(folders: impl IntoIterator<Item = &'a Path>, events: WatchFlags) -> io::Result<Self> {
+    pub fn of<'a>(folders: impl IntoIterator<Item = &'a Path>, events: WatchFlags) -> io::Result<Self> {
         let queue = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC)?;
         for folder in folders {
             inotify::add_watch(&queue, folder, events)?;

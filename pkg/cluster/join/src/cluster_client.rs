@@ -117,7 +117,12 @@ impl ClusterClient {
 
     /// Connections to the cluster's servers that present `identity`, if there is one.
     pub fn connect(&self, identity: Option<&pki::Identity>) -> Result<Balanced, Error> {
-        Ok(Balanced::new(self.servers.clone(), pki::tls::client_config(self.roots.clone(), identity)?))
+        Ok(Balanced::new(self.servers.clone(), pki::tls::client_config(self.roots(), identity)?))
+    }
+
+    /// The authorities of servers and kubelets.
+    pub fn roots(&self) -> pki::Roots {
+        self.roots.clone()
     }
 
     /// A client that authenticates with the token.

@@ -152,6 +152,11 @@ impl JoinedNode {
         Ok(servers)
     }
 
+    /// The authorities of other kubelets, and the identity that this node shows them. Both stay up to date.
+    pub fn peer_tls(&self) -> (pki::Roots, Identity) {
+        (self.cluster.roots(), self.own.clone())
+    }
+
     fn keep_client_certificate(&self, own: Identity, servers: &Balanced, shutdown: &Shutdown) {
         let (certificate, leaf, client) = (self.certificate.clone(), self.leaf.clone(), servers.client("kubelet"));
         let (servers, stop) = (self.cluster.servers().clone(), shutdown.clone());
@@ -277,6 +282,8 @@ mod tests {
             secondary: None,
             cluster_domain: "cluster.local".to_owned(),
             flannel_backend: "vxlan".to_owned(),
+            disabled: Vec::new(),
+            embedded_registry: false,
             client_ca: "pem".to_owned(),
             version: component_base::version::KUBERNETES.to_owned(),
             time: 0,

@@ -66,6 +66,7 @@ pub use certificates::identity::secret_name as node_identity_secret;
 pub use certificates::sign::Signers;
 pub use load_balancer::{HostPort, LoadBalancerSettings};
 pub use node::silence::{NODE_GRACE, NODE_GRACE_MIN};
+pub use pod_gc::ENDED_MAX as ENDED_PODS_MAX;
 pub use quota::QuotaUsage;
 pub use service_account_token::{SecretToken, TokenSigner};
 pub use skeleton::{ClientFor, Error};
@@ -95,6 +96,8 @@ pub struct Config {
     pub timings: Timings,
     /// How long a node may be silent before it is NotReady.
     pub node_grace: Duration,
+    /// The number of finished pods that are kept.
+    pub ended_pods_max: usize,
     /// How objects count against quotas; if missing, only admission updates the status of quotas.
     pub quota_usage: Option<Arc<dyn QuotaUsage>>,
     /// Signs certificates; if missing, requests wait for another signer.
@@ -182,7 +185,10 @@ fn all(config: &Config) -> Vec<Controller> {
         Controller::new("cronjob-controller", "cronjob-controller", cronjob::run),
         Controller::new("ttl-after-finished-controller", "ttl-after-finished-controller", ttl_after_finished::run),
         Controller::new("horizontal-pod-autoscaler", "horizontal-pod-autoscaler", autoscaling::run),
-        Controller::new("pod-garbage-collector", "pod-garbage-collector", pod_gc::run),
+        Controller::new("pod-garbage-collector", "pod-garbage-collector", {
+            let kept = config.ended_pods_max;
+            move |context| pod_gc::run(context, kept)
+        }),
         Controller::new("disruption-controller", "controllermanager", disruption::run),
         Controller::new("clusterrole-aggregation-controller", "clusterrole-aggregation-controller", cluster_roles::run),
         Controller::new("persistent-volume-binder", "persistentvolume-controller", volume::binder::run),

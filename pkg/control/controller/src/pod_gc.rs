@@ -19,8 +19,8 @@ use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, ignore_not_
 
 const NAME: &str = "pod_gc";
 const WORKERS: usize = 2;
-/// Number of finished pods that are kept.
-const ENDED_MAX: usize = 12_500;
+/// The default number of finished pods that are kept.
+pub const ENDED_MAX: usize = 12_500;
 /// How long a node must be gone before its pods count as lost; it may just be registering again.
 const QUARANTINE: Duration = Duration::from_secs(40);
 /// With this taint an administrator declares that a node is off, so that none of its pods still run.
@@ -40,7 +40,8 @@ fn is_out_of_service(node: &Node) -> bool {
     !crate::node::is_ready(node) && taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
+/// Keeps `ended_max` finished pods.
+pub async fn run(context: Context, ended_max: usize) -> Result<(), Error> {
     let pods = context.informers.get::<SlimPod>(Scope::all());
     let nodes = context.informers.get::<Node>(Scope::all());
     pods.synced().await;
@@ -68,7 +69,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
             if lost || pod.is_deleting() && node.as_deref().is_none_or(is_out_of_service) {
                 queue.add(change.key.clone());
             }
-            if pod.is_finished() && ended.count("") > ENDED_MAX {
+            if pod.is_finished() && ended.count("") > ended_max {
                 queue.add(too_many());
             }
         }
@@ -83,9 +84,9 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.work(NAME, &queue, WORKERS, move |key| {
         let (controller, ended) = (controller.clone(), ended.clone());
         if key == too_many() {
-            oldest_beyond(ENDED_MAX, ended.get("")).for_each(|key| more.add(key));
+            oldest_beyond(ended_max, ended.get("")).for_each(|key| more.add(key));
         }
-        async move { controller.sync(key, ended.count("")).await }
+        async move { controller.sync(key, ended.count("") > ended_max).await }
     });
     tasks.run(&context).await
 }
@@ -103,7 +104,7 @@ fn oldest_beyond(keep: usize, mut ended: Vec<Arc<SlimPod>>) -> impl Iterator<Ite
 }
 
 impl Controller {
-    async fn sync(&self, key: ObjectKey, ended: usize) -> SyncResult {
+    async fn sync(&self, key: ObjectKey, is_beyond: bool) -> SyncResult {
         let Some(pod) = self.pods.get_key(&key) else {
             self.missing.lock().remove(&key);
             return Ok(None);
@@ -121,7 +122,7 @@ impl Controller {
             if pod.is_deleting() && is_out_of_service(&node) {
                 self.fail(&pod, None).await?;
                 self.delete(&pod).await?;
-            } else if pod.is_finished() && ended > ENDED_MAX {
+            } else if pod.is_finished() && is_beyond {
                 self.delete(&pod).await?;
             }
             return Ok(None);

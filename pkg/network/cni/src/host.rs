@@ -196,13 +196,18 @@ fn conflist_plugin(options: &Options) -> serde_json::Value {
 }
 
 fn write_conflist(options: &Options) -> Result<(), Error> {
-    let list = json!({ "cniVersion": "1.0.0", "name": "coracle", "plugins": [conflist_plugin(options)] });
-    let text = serde_json::to_string_pretty(&list).map_err(Error::Decode)?;
     let path = options.conf_dir.join(CONFLIST);
+    let current: serde_json::Value =
+        fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    // Istio, Linkerd and others add their plugins behind ours.
+    let chained = current["plugins"].as_array().into_iter().flatten().filter(|plugin| plugin["type"] != PLUGIN);
+    let plugins: Vec<_> = std::iter::once(conflist_plugin(options)).chain(chained.cloned()).collect();
+    let list = json!({ "cniVersion": "1.0.0", "name": "coracle", "plugins": plugins });
     // Leaves an unchanged file alone, because the runtime watches the folder.
-    if fs::read_to_string(&path).is_ok_and(|current| current == text) {
+    if current == list {
         return Ok(());
     }
+    let text = serde_json::to_string_pretty(&list).map_err(Error::Decode)?;
     let failed = || Error::io(format!("writing {}", path.display()));
     fs::create_dir_all(&options.conf_dir).map_err(failed())?;
     let fresh = path.with_extension("new");
@@ -219,5 +224,27 @@ mod tests {
         let first = |names: &[&str]| first_before_ours(names.iter().map(|name| (*name).to_owned()));
         assert_eq!(first(&["87-podman.conflist", CONFLIST, "00-notes.txt", ".conflist.new"]), None);
         assert_eq!(first(&["10-containerd-net.conflist", "05-a.conf", CONFLIST]).as_deref(), Some("05-a.conf"));
+    }
+
+    #[test]
+    fn chained_plugins_stay_when_the_configuration_changes() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (path, range) = (folder.path().to_owned(), "10.42.0.0/24".parse().expect("a range"));
+        let file = path.join(CONFLIST);
+        let options = Options {
+            bin_dir: path.clone(),
+            conf_dir: path.clone(),
+            data_dir: path,
+            pod_cidrs: range,
+            cluster_cidr: range,
+            service_cidr: None,
+            bridge: "cni0".into(),
+            mtu: Some(1400),
+        };
+        let istio = json!({"type": "istio-cni", "log_level": "info"});
+        fs::write(&file, json!({"plugins": [{"type": PLUGIN, "mtu": 1450}, istio]}).to_string()).expect("written");
+        write_conflist(&options).expect("written");
+        let list: serde_json::Value = serde_json::from_slice(&fs::read(file).expect("a file")).expect("JSON");
+        assert_eq!(list["plugins"], json!([conflist_plugin(&options), istio]));
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::{Index, Informer, Informers, Scope, Store};
 use component_helpers::services::{EndpointSlice, Service};
+use reachability::Node;
 
 use crate::zone::Cluster;
 
@@ -17,13 +18,14 @@ pub struct Watched {
     services: Informer<Service>,
     slices: Informer<EndpointSlice>,
     store: Store<Service>,
+    nodes: Store<Node>,
     services_by_address: Index<Service>,
     slices_by_service: Index<EndpointSlice>,
     slices_by_address: Index<EndpointSlice>,
 }
 
 impl Watched {
-    pub fn new(informers: &Informers) -> Self {
+    pub fn new(informers: &Informers, nodes: Store<Node>) -> Self {
         let services = informers.get::<Service>(Scope::all());
         let slices = informers.get::<EndpointSlice>(Scope::all());
         let store = services.store();
@@ -42,6 +44,7 @@ impl Watched {
             services,
             slices,
             store,
+            nodes,
             services_by_address,
             slices_by_service,
             slices_by_address,
@@ -56,6 +59,10 @@ impl Watched {
 }
 
 impl Cluster for Watched {
+    fn node(&self, name: &str) -> Option<Vec<IpAddr>> {
+        Some(self.nodes.get("", name)?.internal_addresses().collect())
+    }
+
     fn is_synced(&self) -> bool {
         self.is_synced.load(Ordering::Acquire)
     }

@@ -2,7 +2,7 @@
 //! specification 1.1.0) from watched caches, and forwards all other queries to the host's own resolvers.
 //!
 //! It must not know where pods and endpoints come from. Start reading at [`zone`] (pure: a name → records), then
-//! [`server`] (the protocol) and [`forward`] (all other names).
+//! [`server`] (the protocol), [`forward`] (all other names) and [`custom`] (the user's additions).
 //!
 //! Each pod asks its own node: [`table`] leads the DNS address to the server's port or, while the server is away, to other
 //! nodes, and [`sync`] keeps that up to date. The proxy leaves the address alone (its `own_addresses`). [`service`] is the
@@ -11,6 +11,8 @@
 mod address;
 mod clients;
 mod cluster;
+mod corefile;
+pub mod custom;
 pub mod forward;
 pub mod listener;
 mod metrics;

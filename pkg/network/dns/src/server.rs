@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
+use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
+use crate::custom::Custom;
 use crate::forward::{Forwarder, Question, UDP_PAYLOAD};
 use crate::metrics;
 use crate::zone::{Answer, Cluster, Zone};
@@ -23,6 +25,7 @@ pub struct Server<C> {
     zone: Zone,
     cluster: C,
     forwarder: Forwarder,
+    custom: RwLock<Custom>,
     pub(crate) forwarded: Arc<Semaphore>,
     pub(crate) connections: Arc<Semaphore>,
     /// Rotates the order of the records, so that clients that use the first one are spread out.
@@ -43,7 +46,12 @@ impl<C: Cluster> Server<C> {
     pub fn new(zone: Zone, cluster: C, forwarder: Forwarder) -> Self {
         let forwarded = Arc::new(Semaphore::new(FORWARDED_MAX.into()));
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX.into()));
-        Self { zone, cluster, forwarder, forwarded, connections, turn: AtomicUsize::new(0) }
+        Self { zone, cluster, forwarder, custom: RwLock::default(), forwarded, connections, turn: AtomicUsize::new(0) }
+    }
+
+    /// Replaces the user's stub domains, hosts and rewrites.
+    pub fn customize(&self, custom: Custom) {
+        *self.custom.write() = custom;
     }
 
     /// Waits until no query waits for a resolver, and no connection is open.
@@ -98,14 +106,42 @@ impl<C: Cluster> Server<C> {
             return First::Done(response);
         }
         let (name, kind) = (request.queries[0].name.clone(), request.queries[0].query_type);
-        self.look_up(response, name, kind)
+        let target = self.custom.read().rewritten(&name);
+        let Some(target) = target else { return self.look_up(response, name, kind) };
+        let mut first = self.look_up(response, target.clone(), kind);
+        // Clients accept only records with the name that they asked for.
+        let (First::Done(response) | First::Forward { response, .. }) = &mut first;
+        response
+            .answers
+            .iter_mut()
+            .filter(|record| record.name == target)
+            .for_each(|record| record.name.clone_from(&name));
+        first
+    }
+
+    /// Looks at the user's hosts, the cluster's domain and the names of nodes.
+    fn resolve(&self, name: &Name, kind: RecordType) -> Answer {
+        let custom = self.custom.read();
+        if let Some(addresses) = custom.host(name) {
+            return Answer::of_host(name, kind, addresses);
+        }
+        match self.zone.resolve(&self.cluster, name, kind) {
+            Answer::Foreign => match self.cluster.node(name.to_lowercase().to_ascii().trim_end_matches('.')) {
+                Some(addresses) if matches!(kind, RecordType::A | RecordType::AAAA) => {
+                    Answer::of_host(name, kind, &addresses)
+                }
+                _ if matches!(custom.resolvers(name), Some(None)) => Answer::NoSuchName,
+                _ => Answer::Foreign,
+            },
+            answer => answer,
+        }
     }
 
     /// Answers from the zone, following aliases within it.
     fn look_up(&self, mut response: Message, mut name: Name, kind: RecordType) -> First {
         let dnssec = response.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok);
         for _ in 0..ALIASES_MAX {
-            match self.zone.resolve(&self.cluster, &name, kind) {
+            match self.resolve(&name, kind) {
                 Answer::Records { mut answers, additionals } => {
                     response.metadata.authoritative = true;
                     self.rotate(&mut answers);
@@ -143,12 +179,15 @@ impl<C: Cluster> Server<C> {
     }
 
     pub(crate) async fn finish(&self, mut response: Message, question: Question) -> Message {
-        match self.forwarder.resolve(question).await {
+        let forwarder = self.custom.read().resolvers(&question.name).flatten().unwrap_or(&self.forwarder).clone();
+        // Unless an alias leads there, the forwarded name stands for the one in the query.
+        let forwarded = response.answers.is_empty().then(|| question.name.clone());
+        match forwarder.resolve(question).await {
             Ok(answer) => {
                 // The name is spelled as in this client's query, even if the response was requested by another.
                 let spelled = response.queries.first().map(|q| q.name.clone());
                 let respell = |mut record: Record| {
-                    if let Some(name) = spelled.as_ref().filter(|name| **name == record.name) {
+                    if let Some(name) = spelled.as_ref().filter(|_| forwarded.as_ref() == Some(&record.name)) {
                         record.name.clone_from(name);
                     }
                     record

@@ -7,12 +7,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Client, Informers, Scope, Store, raw};
+use client::{Cached as _, Client, EventType, Handler, Informers, Recorder, Scope, Store, raw};
 use families::{HasFamily as _, PerFamily};
-use k8s_openapi::api::core::v1::{Endpoints, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
 use reachability::{Network, Node};
 use serde_json::{Value, json};
 
+use crate::custom::{self, Custom};
 use crate::nodes::{self, PORT};
 
 const NAMESPACE: &str = "kube-system";
@@ -34,6 +35,7 @@ pub struct Config {
     pub informers: Informers,
     pub addresses: PerFamily<IpAddr>,
     pub network: Network,
+    pub recorder: Recorder,
 }
 
 /// Maintains the Service until the future is dropped.
@@ -56,6 +58,7 @@ pub async fn run(config: Config) {
         holders.handle(move |_| c.notify_one()),
         endpoints.handle(move |_| d.notify_one()),
     );
+    let _complaints = complain(informers, config.recorder.clone());
     tokio::join!(nodes.synced(), named.synced(), holders.synced(), endpoints.synced());
     let seen =
         Seen { nodes: nodes.store(), named: named.store(), holders: holders.store(), endpoints: endpoints.store() };
@@ -72,6 +75,21 @@ pub async fn run(config: Config) {
             changed.notify_one();
         }
     }
+}
+
+/// Reports the parts of `coredns-custom` that the nodes leave out.
+fn complain(informers: &Informers, recorder: Recorder) -> Handler<ConfigMap> {
+    informers.get::<ConfigMap>(Scope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
+        let Some(map) = &change.new else { return };
+        for problem in map.data.iter().flat_map(|data| Custom::read(data).1) {
+            recorder.event(
+                &client::recorder::reference(&**map),
+                EventType::Warning,
+                "UnsupportedConfiguration",
+                &problem,
+            );
+        }
+    })
 }
 
 /// Deletes the Service of an earlier start, so that another DNS server can have its address.

@@ -9,11 +9,13 @@ use client::{Informer, Informers, Scope};
 use component_base::Shutdown;
 use families::HasFamily as _;
 use ipnet::IpNet;
+use k8s_openapi::api::core::v1::ConfigMap;
 use reachability::{Network, Node};
 use tokio::time::Instant;
 
 use crate::clients::Clients;
 use crate::cluster::Watched;
+use crate::custom::{self, Custom};
 use crate::forward::Forwarder;
 use crate::listener::{Admits, Listener};
 use crate::nodes::{self, PORT};
@@ -32,10 +34,16 @@ const DRAIN_MIN: Duration = Duration::from_millis(100);
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
-    let cluster = Watched::new(&config.informers);
     let nodes = config.node_informers.get::<Node>(Scope::all());
+    let cluster = Watched::new(&config.informers, nodes.store());
     let (mut changes, mut unreachable) = (nodes.subscribe(), config.peers.subscribe());
     let mut dns = Dns::new(config, cluster.clone(), nodes.clone(), shutdown)?;
+    let server = dns.server.clone();
+    let _customized =
+        config.informers.get::<ConfigMap>(Scope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
+            let data = change.new.as_ref().and_then(|map| map.data.as_ref());
+            server.customize(data.map(|data| Custom::read(data).0).unwrap_or_default());
+        });
     let (mut due, mut next_beat) = (Some(Instant::now() + PATIENCE), Instant::now());
     let (mut has_names, mut has_nodes) = (false, false);
     loop {

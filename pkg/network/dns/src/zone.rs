@@ -22,6 +22,8 @@ pub trait Cluster: Send + Sync + 'static {
     fn has_services(&self, namespace: &str) -> bool;
     fn services_at(&self, address: IpAddr) -> Vec<Arc<Service>>;
     fn slices_at(&self, address: IpAddr) -> Vec<Arc<EndpointSlice>>;
+    /// The internal addresses of a node.
+    fn node(&self, name: &str) -> Option<Vec<IpAddr>>;
 }
 
 /// The result of a query.
@@ -45,6 +47,11 @@ pub enum Answer {
 }
 
 impl Answer {
+    pub(crate) fn of_host(name: &Name, kind: RecordType, addresses: &[IpAddr]) -> Self {
+        let wanted = addresses.iter().filter(|address| family(**address) == kind);
+        Self::records(wanted.map(|address| address_record(name, *address)).collect())
+    }
+
     fn records(answers: Vec<Record>) -> Self {
         Self::Records { answers, additionals: Vec::new() }
     }

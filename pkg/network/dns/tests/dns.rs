@@ -25,6 +25,10 @@ struct Fixed {
 }
 
 impl Cluster for Fixed {
+    fn node(&self, name: &str) -> Option<Vec<IpAddr>> {
+        (name == "node-1").then(|| vec![IpAddr::from([192, 0, 2, 11])])
+    }
+
     fn is_synced(&self) -> bool {
         !self.services.is_empty()
     }
@@ -375,4 +379,33 @@ async fn a_loop_ends() {
     let size = tokio::time::timeout(Duration::from_secs(10), socket.recv(&mut buffer)).await.unwrap().unwrap();
     assert_eq!(Message::from_vec(&buffer[..size]).unwrap().metadata.response_code, ResponseCode::ServFail);
     assert!(asked.load(Ordering::SeqCst) <= 2, "one a try");
+}
+
+#[tokio::test]
+async fn the_users_zones_hosts_and_rewrites_and_the_nodes_have_names() {
+    let (stub, host) = (peculiar(with_address).await, peculiar(Message::into_response).await);
+    let servers = format!(
+        "corp.example:53 {{\n errors\n cache 30\n forward . {stub}\n}}\nlan {{\n hosts {{\n 192.0.2.5 nas.lan\n }}\n}}"
+    );
+    let lines = "rewrite name suffix .old.example .corp.example\nrewrite name disk.example nas.lan";
+    let data = [("a.server".to_owned(), servers), ("b.override".to_owned(), lines.to_owned())];
+    let (custom, problems) = dns::custom::Custom::read(&data.into());
+    assert_eq!(problems, Vec::<String>::new());
+    let server = Arc::new(Server::new(zone(), cluster(), Forwarder::to(&[host])));
+    server.customize(custom);
+    let listener = Listener::open(&server, "127.0.0.1:0".parse().unwrap(), Arc::new(|_| true)).unwrap();
+    for (name, code, expected) in [
+        ("wiki.corp.example.", ResponseCode::NoError, Some("192.0.2.80")),
+        ("Wiki.old.example.", ResponseCode::NoError, Some("192.0.2.80")),
+        ("NAS.lan.", ResponseCode::NoError, Some("192.0.2.5")),
+        ("disk.example.", ResponseCode::NoError, Some("192.0.2.5")),
+        ("printer.lan.", ResponseCode::NXDomain, None),
+        ("node-1.", ResponseCode::NoError, Some("192.0.2.11")),
+        ("notcorp.example.", ResponseCode::NoError, None),
+    ] {
+        let answer = ask(listener.address(), &question(name, RecordType::A, None)).await;
+        let found = answer.answers.first().map(|record| (record.name.to_ascii(), record.data.to_string()));
+        let expected = expected.map(|address| (name.to_owned(), address.to_owned()));
+        assert_eq!((answer.metadata.response_code, found), (code, expected), "{name}");
+    }
 }

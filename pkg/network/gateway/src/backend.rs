@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use client::ObjectKey;
 use component_helpers::services::{EndpointSlice, Service};
 use reachability::Unreachable;
 
+use crate::dialer::is_of_machine;
 use crate::types::PortReference;
 
 /// The protocol that a Service's port expects.
@@ -29,6 +32,8 @@ pub struct Endpoints {
     pub addresses: Vec<SocketAddr>,
     /// The names of their nodes, where known.
     pub nodes: BTreeMap<SocketAddr, String>,
+    /// The host and port of an ExternalName Service, whose addresses requests look up.
+    pub name: Option<(String, u16)>,
 }
 
 impl Endpoints {
@@ -62,7 +67,14 @@ impl Endpoints {
 pub struct Backend {
     endpoints: ArcSwap<Endpoints>,
     next: AtomicUsize,
+    /// When the name was last looked up. Locked during the lookup.
+    looked_up: tokio::sync::Mutex<Option<Instant>>,
 }
+
+/// How long the addresses of a name count, and how long a name without any stays so.
+const NAME_LIFETIME: Duration = Duration::from_secs(15);
+const NO_NAME_LIFETIME: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Backend {
     pub fn set(&self, endpoints: Endpoints) {
@@ -71,6 +83,31 @@ impl Backend {
 
     pub fn endpoints(&self) -> Arc<Endpoints> {
         self.endpoints.load_full()
+    }
+
+    /// Looks up the name of an ExternalName Service if its addresses are old. They stay if the lookup fails.
+    pub async fn refresh(&self) {
+        if self.endpoints.load().name.is_none() {
+            return;
+        }
+        let mut looked_up = match self.looked_up.try_lock() {
+            Ok(free) => free,
+            Err(_) if self.endpoints.load().addresses.is_empty() => self.looked_up.lock().await,
+            Err(_) => return,
+        };
+        let before = self.endpoints();
+        let lifetime = if before.addresses.is_empty() { NO_NAME_LIFETIME } else { NAME_LIFETIME };
+        let Some((host, port)) = before.name.as_ref().filter(|_| looked_up.is_none_or(|at| at.elapsed() >= lifetime))
+        else {
+            return;
+        };
+        let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host.as_str(), *port))).await;
+        *looked_up = Some(Instant::now());
+        if let Ok(Ok(found)) = found {
+            // Whoever may write a Service must not reach the ports that only this machine can.
+            let addresses = of_one_family(found.filter(|address| !is_of_machine(address.ip())).collect());
+            self.endpoints.compare_and_swap(&before, Arc::new(Endpoints { addresses, ..(*before).clone() }));
+        }
     }
 
     /// The place of the next request in the round of endpoints.
@@ -106,12 +143,32 @@ pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<End
             }
         }
     }
-    let protocol = wanted.protocol.unwrap_or(match service_port.app_protocol.as_str() {
+    let protocol = wanted.protocol.unwrap_or(protocol_of(&service_port.app_protocol));
+    Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }), nodes, name: None }
+}
+
+fn protocol_of(app_protocol: &str) -> Protocol {
+    match app_protocol {
         "kubernetes.io/h2c" => Protocol::Http2,
         "https" | "HTTPS" | "kubernetes.io/wss" => Protocol::Https,
         _ => Protocol::Http1,
-    });
-    Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }), nodes }
+    }
+}
+
+/// The name and port behind an ExternalName Service. It need not list a port that the Ingress gives as a number.
+pub fn external_endpoints(wanted: &BackendPort, service: &Service) -> Endpoints {
+    let listed = wanted.port.find(service);
+    let port = Some(listed.map_or(wanted.port.number, |port| port.port)).filter(|port| *port != 0);
+    let protocol = wanted.protocol.unwrap_or(protocol_of(listed.map_or("", |port| &port.app_protocol)));
+    Endpoints { protocol, name: port.map(|port| (service.spec.external_name.clone(), port)), ..Endpoints::default() }
+}
+
+/// The Service of this cluster that an ExternalName Service names.
+pub fn alias_of(service: &Service, cluster_domain: &str) -> Option<ObjectKey> {
+    let name = service.spec.external_name.trim_end_matches('.');
+    let name = name.strip_suffix(cluster_domain).and_then(|name| name.strip_suffix('.')).unwrap_or(name);
+    let (name, namespace) = name.strip_suffix(".svc")?.split_once('.')?;
+    (service.spec.kind == "ExternalName").then(|| ObjectKey::new(namespace, name))
 }
 
 /// A Service with two families has two slices for the same pods. IPv4 is preferred.
@@ -181,5 +238,23 @@ mod tests {
             assert_eq!(addresses.join(" "), expected, "port {name}{number}");
             assert_eq!(found.protocol == Protocol::Http2, number == 90, "port {name}{number}");
         }
+    }
+
+    #[tokio::test]
+    async fn external_names_are_looked_up_and_never_lead_to_this_machine() {
+        let external = |name: &str| -> Service {
+            serde_json::from_value(serde_json::json!({"spec": {"type": "ExternalName", "externalName": name}}))
+                .expect("a Service")
+        };
+        let wanted = BackendPort { port: PortReference { name: String::new(), number: 8080 }, protocol: None };
+        for (name, expected) in [("192.0.2.7", Some("192.0.2.7:8080")), ("localhost", None)] {
+            let backend = Backend::default();
+            backend.set(external_endpoints(&wanted, &external(name)));
+            backend.refresh().await;
+            assert_eq!(backend.endpoints().addresses.first().map(ToString::to_string).as_deref(), expected);
+        }
+        let alias = |name| alias_of(&external(name), "cluster.local").map(|key| key.to_string());
+        assert_eq!(alias("web.shop.svc.cluster.local.").as_deref(), Some("shop/web"));
+        assert_eq!(alias("web.shop.svc.other.example"), None);
     }
 }

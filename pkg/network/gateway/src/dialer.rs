@@ -95,7 +95,7 @@ impl Dialer {
 }
 
 /// The addresses that the API refuses for endpoints, too.
-fn is_of_machine(address: IpAddr) -> bool {
+pub fn is_of_machine(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local(),

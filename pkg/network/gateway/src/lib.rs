@@ -76,6 +76,7 @@ pub struct Config {
     pub address: IpAddr,
     /// The name of the own node.
     pub node: String,
+    pub cluster_domain: String,
     /// The ranges of all pods; none if another CNI plugin enforces network policies.
     pub pod_ranges: Vec<ipnet::IpNet>,
     /// Whether Gateways get addresses of their own, from the controller for load balancers.

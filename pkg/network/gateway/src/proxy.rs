@@ -184,6 +184,7 @@ impl Proxy {
 
     /// Sends a request to an endpoint, and to another if the first cannot have processed it.
     async fn forward(&self, backend: &Backend, parts: Parts, body: RequestBody, rule: &Rule) -> Outcome {
+        backend.refresh().await;
         let (limit, limits) = (rule.attempt_limit.unwrap_or(RESPONSE_LIMIT), rule.limits);
         let (first, may_repeat) = (backend.next(), parts.method.is_idempotent());
         let mut outcome = Refusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::Config;
 use crate::annotations::Notice;
-use crate::backend::{Backend, BackendPort, Endpoints, find_endpoints};
+use crate::backend::{Backend, BackendPort, Endpoints, alias_of, external_endpoints, find_endpoints};
 use crate::backends::Backends;
 use crate::certificates::{SecretCache, ServerNames, self_signed};
 use crate::changes::{Pending, on_change};
@@ -26,6 +26,7 @@ use crate::proxy::Proxy;
 use crate::routes::{IngressRoute, PortRoutes, Routes};
 use crate::site::Site;
 use crate::status::CONTROL_PLANE;
+use crate::types::PortReference;
 use crate::types::{Ingress, IngressClass, Metadata, Node, Secret};
 
 /// The shortest and the longest interval between two updates.
@@ -38,18 +39,25 @@ const LOADING_MAX: Duration = Duration::from_secs(10);
 struct Sources {
     services: Store<Service>,
     slices: Index<EndpointSlice>,
+    /// ExternalName Services, by the Service of this cluster that they name.
+    aliases: Index<Service>,
+    cluster_domain: String,
     secrets: Store<Secret>,
     _handlers: (Handler<Service>, Handler<EndpointSlice>, Handler<Secret>),
 }
 
 impl Sources {
-    async fn new(informers: &Informers, pending: &Arc<Pending>) -> Self {
+    async fn new(informers: &Informers, pending: &Arc<Pending>, cluster_domain: &str) -> Self {
         let services = informers.get::<Service>(Scope::all());
         let slices = informers.get::<EndpointSlice>(Scope::all());
         let secrets = informers.get::<Secret>(Scope::all());
         tokio::join!(services.synced(), slices.synced(), secrets.synced());
         let by_service = slices.store().index("service", |slice: &EndpointSlice| {
             slice.service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
+        });
+        let domain = cluster_domain.to_owned();
+        let aliases = services.store().index("alias", move |service: &Service| {
+            alias_of(service, &domain).map(|key| key.to_string().into()).into_iter().collect()
         });
         let handlers = (
             on_change(&services, pending, |changes, change| {
@@ -67,13 +75,33 @@ impl Sources {
                 changes.routes |= secrets.any(|secret| !secret.data.is_empty());
             }),
         );
-        Self { services: services.store(), slices: by_service, secrets: secrets.store(), _handlers: handlers }
+        let cluster_domain = cluster_domain.to_owned();
+        Self {
+            services: services.store(),
+            slices: by_service,
+            aliases,
+            cluster_domain,
+            secrets: secrets.store(),
+            _handlers: handlers,
+        }
     }
 
     fn endpoints(&self, service: &ObjectKey, port: &BackendPort) -> Endpoints {
-        let slices = self.slices.get(&service.to_string());
-        let found = self.services.get_key(service);
-        found.map(|found| find_endpoints(port, &found, &slices)).unwrap_or_default()
+        let of_pods = |key: &ObjectKey, port: &BackendPort| {
+            let found = self.services.get_key(key);
+            found.map(|found| find_endpoints(port, &found, &self.slices.get(&key.to_string()))).unwrap_or_default()
+        };
+        let Some(external) = self.services.get_key(service).filter(|found| found.spec.kind == "ExternalName") else {
+            return of_pods(service, port);
+        };
+        let outside = external_endpoints(port, &external);
+        // The machine's resolver does not know the names of the cluster.
+        match alias_of(&external, &self.cluster_domain).zip(outside.name.as_ref()) {
+            Some((target, (_, number))) => {
+                of_pods(&target, &BackendPort { port: PortReference { name: String::new(), number: *number }, ..*port })
+            }
+            None => outside,
+        }
     }
 
     /// The ports of the nodes that lead to Services.
@@ -115,6 +143,7 @@ pub struct Sync {
     self_signed: Arc<CertifiedKey>,
     gateway_api: GatewayApi,
     has_gateways: bool,
+    cluster_domain: String,
     proxy: Arc<Proxy>,
     ports: Ports,
 }
@@ -128,7 +157,7 @@ impl Sync {
         patches: watch::Sender<Patches>,
         recorder: client::Recorder,
     ) -> Result<Self, pki::Error> {
-        let informers = config.informers.clone();
+        let (informers, cluster_domain) = (config.informers.clone(), config.cluster_domain.clone());
         let (ingresses, classes) = (informers.get::<Ingress>(Scope::all()), informers.get(Scope::all()));
         let pending = Arc::new(Pending::default());
         // The first update replaces the routes in any case.
@@ -140,6 +169,7 @@ impl Sync {
         Ok(Self {
             gateway_api: GatewayApi::new(config, &pending, patches),
             has_gateways: false,
+            cluster_domain,
             informers,
             ingress_ports,
             ingresses,
@@ -191,7 +221,9 @@ impl Sync {
             self.replace_routes().await?;
         }
         let Some(sources) = &self.sources else { return Ok(()) };
-        for service in &changes.services {
+        let aliases = changes.services.iter().flat_map(|service| sources.aliases.get(&service.to_string()));
+        let aliases: Vec<ObjectKey> = aliases.map(|alias| ObjectKey::of(&*alias)).collect();
+        for service in changes.services.iter().chain(&aliases) {
             for (port, backend) in self.backends.of(service) {
                 backend.set(sources.endpoints(service, port));
             }
@@ -211,7 +243,8 @@ impl Sync {
             self.sources = None;
         } else if self.sources.is_none() {
             let servers = self.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE));
-            self.sources = Some(tokio::join!(Sources::new(&self.informers, &self.pending), servers.synced()).0);
+            let sources = Sources::new(&self.informers, &self.pending, &self.cluster_domain);
+            self.sources = Some(tokio::join!(sources, servers.synced()).0);
             self.proxy.identity.servers.get_or_init(|| servers.store());
         }
         let (mut routes, mut sites) = (HashMap::new(), BTreeMap::new());

@@ -48,3 +48,10 @@ pub struct Config {
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     sync::run(config, shutdown).await
 }
+
+/// Removes the rules of an earlier start from a node that no longer enforces policies.
+pub async fn remove_rules() {
+    for family in Family::BOTH {
+        nft::remove(&table::name(family)).await;
+    }
+}

@@ -1,6 +1,6 @@
 //! The fields of a Node that say where other nodes reach it.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use client::Change;
 use families::{Family, HasFamily as _, address_at};
@@ -44,6 +44,22 @@ struct Spec {
 struct Status {
     addresses: Vec<Address>,
     conditions: Vec<Condition>,
+    #[serde(rename = "daemonEndpoints")]
+    daemons: Daemons,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+struct Daemons {
+    #[serde(rename = "kubeletEndpoint")]
+    kubelet: Daemon,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+struct Daemon {
+    #[serde(rename = "Port")]
+    port: u16,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -67,8 +83,7 @@ client::cached!(Node, "", "v1", "nodes", at metadata);
 impl Node {
     /// The node's address in that network. Without an own address of the family, it has no pod network of it either.
     pub fn address_in(&self, network: Network, family: Family) -> Option<IpAddr> {
-        let internal = self.status.addresses.iter().filter(|address| address.kind == "InternalIP");
-        let own = internal.filter_map(|own| own.address.parse().ok()).find(|own| family.includes(*own))?;
+        let own = self.internal_addresses().find(|own| family.includes(*own))?;
         match network {
             Network::Nodes => (!own.is_loopback()).then_some(own),
             Network::Pods => {
@@ -81,6 +96,16 @@ impl Node {
     /// The machine's internal and external addresses.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.status.addresses.iter().filter_map(|address| address.address.parse().ok())
+    }
+
+    pub fn internal_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let internal = self.status.addresses.iter().filter(|address| address.kind == "InternalIP");
+        internal.filter_map(|own| own.address.parse().ok())
+    }
+
+    /// The address of the kubelet's API.
+    pub fn kubelet(&self) -> Option<SocketAddr> {
+        Some(SocketAddr::new(self.internal_addresses().next()?, self.status.daemons.kubelet.port))
     }
 
     pub fn has_condition(&self, kind: &str, status: &str) -> bool {

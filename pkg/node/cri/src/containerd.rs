@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::{StreamExt as _, TryStreamExt as _};
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
+use crate::bytes_source;
 use crate::containerd_proto::{content, images, leases};
 use crate::service::Result;
 use crate::{Error, v1};
 
 /// The containerd namespace of CRI's images.
 const NAMESPACE: &str = "k8s.io";
-/// The blob data in one message; gRPC's own limit is 4 MiB.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// A reference to content: media type, digest and size.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,15 @@ impl Containerd {
         }
     }
 
-    /// Writes one blob. `labels` tell containerd's garbage collector what the blob refers to. If the blob exists, only
+    /// The bytes of a blob, as they arrive.
+    pub async fn read_blob(&self, digest: &str) -> Result<bytes_source::Chunks> {
+        let mut client = content::content_client::ContentClient::new(self.channel.clone());
+        let request = content::ReadContentRequest { digest: digest.to_owned() };
+        let messages = client.read(in_namespace(request, None)?).await?.into_inner();
+        Ok(messages.map_ok(|message| message.data.into()).map_err(std::io::Error::other).boxed())
+    }
+
+    /// Writes one blob; containerd verifies its digest. `labels` tell containerd's garbage collector what the blob refers to. If the blob exists, only
     /// its labels are set.
     pub async fn write_blob(
         &self,
@@ -80,13 +88,16 @@ impl Containerd {
             return self.label_blob(lease, digest, labels).await;
         }
         let reference = format!("coracle-{digest}");
-        let requests = bytes_source::requests(reference.clone(), digest.to_owned(), data, labels);
+        let (failure, mut failed) = tokio::sync::oneshot::channel();
+        let requests = bytes_source::requests(reference.clone(), digest.to_owned(), data, labels, failure);
         let mut client = content::content_client::ContentClient::new(self.channel.clone());
         let answers = client.write(in_namespace(requests, Some(lease))?).await;
         let outcome = async {
             let mut answers = answers?.into_inner();
             while answers.message().await?.is_some() {}
-            Ok::<_, tonic::Status>(())
+            failed
+                .try_recv()
+                .map_or(Ok(()), |error| Err(tonic::Status::data_loss(format!("reading {digest}: {error}"))))
         };
         match outcome.await {
             Ok(()) => Ok(()),
@@ -159,81 +170,6 @@ pub(crate) fn in_namespace<T>(message: T, lease: Option<&Lease>) -> Result<Reque
         headers.insert("containerd-lease", id);
     }
     Ok(request)
-}
-
-/// Splits a blob into the messages of one write.
-pub mod bytes_source {
-    use std::collections::BTreeMap;
-    use std::fs::File;
-    use std::io::{Read as _, Seek as _, SeekFrom};
-
-    use futures::Stream;
-
-    use super::CHUNK_BYTES;
-    use crate::containerd_proto::content::{WriteAction, WriteContentRequest};
-
-    /// The source of a blob's bytes: memory, or a range of a file (an entry of a tar archive).
-    #[derive(Debug)]
-    pub enum Source {
-        Memory(Vec<u8>),
-        File { file: File, offset: u64, size: u64 },
-    }
-
-    impl Source {
-        fn size(&self) -> u64 {
-            match self {
-                Self::Memory(data) => data.len() as u64,
-                Self::File { size, .. } => *size,
-            }
-        }
-
-        fn read(&mut self, at: u64, length: usize) -> std::io::Result<Vec<u8>> {
-            match self {
-                Self::Memory(data) => {
-                    let start = usize::try_from(at).unwrap_or(usize::MAX).min(data.len());
-                    let end = start.saturating_add(length).min(data.len());
-                    Ok(data.get(start..end).unwrap_or_default().to_vec())
-                }
-                Self::File { file, offset, .. } => {
-                    file.seek(SeekFrom::Start(*offset + at))?;
-                    let mut chunk = vec![0; length];
-                    file.read_exact(&mut chunk)?;
-                    Ok(chunk)
-                }
-            }
-        }
-    }
-
-    /// The data messages, then the commit. A read error ends the stream early, which containerd reports as an error.
-    pub(super) fn requests(
-        reference: String,
-        digest: String,
-        source: Source,
-        labels: BTreeMap<String, String>,
-    ) -> impl Stream<Item = WriteContentRequest> + Send + 'static {
-        let total = source.size();
-        let message = move |action: WriteAction, offset: u64, data: Vec<u8>| WriteContentRequest {
-            action: action as i32,
-            r#ref: reference.clone(),
-            total: i64::try_from(total).unwrap_or(i64::MAX),
-            expected: digest.clone(),
-            offset: i64::try_from(offset).unwrap_or(i64::MAX),
-            data,
-            labels: if action == WriteAction::Commit { labels.clone() } else { BTreeMap::new() },
-        };
-        futures::stream::unfold(Some((source, 0u64)), move |state| {
-            let step = state.and_then(|(mut source, offset)| {
-                if offset >= total {
-                    return Some((message(WriteAction::Commit, offset, Vec::new()), None));
-                }
-                let length = usize::try_from(total - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
-                let chunk = source.read(offset, length).ok()?;
-                let next = offset + chunk.len() as u64;
-                Some((message(WriteAction::Write, offset, chunk), Some((source, next))))
-            });
-            std::future::ready(step)
-        })
-    }
 }
 
 /// The label that marks an image as CRI's own, and the one that protects it from image garbage collection.

@@ -3,6 +3,7 @@
 //!
 //! It must not know Pods as API objects. Start reading at [`service`], then [`client`].
 
+pub mod bytes_source;
 pub mod client;
 pub mod containerd;
 pub mod error;

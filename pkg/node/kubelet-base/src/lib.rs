@@ -5,6 +5,7 @@
 
 pub mod backoff;
 pub mod checkpoint;
+pub mod cpu_set;
 pub mod events;
 pub mod expansion;
 pub mod failures;

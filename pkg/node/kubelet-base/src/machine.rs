@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use crate::cpu_set::CpuSet;
+
 /// Resources of a node: CPU in thousandths, the rest in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
@@ -34,6 +36,7 @@ pub struct FileSystem {
 pub struct Machine {
     pub cpus: i64,
     pub memory: i64,
+    pub swap: i64,
     pub ephemeral_storage: i64,
     pub machine_id: String,
     pub system_uuid: String,
@@ -52,8 +55,9 @@ impl Machine {
         let machine_id = machine_id.unwrap_or_default();
         let system_uuid = [text("/sys/class/dmi/id/product_uuid"), machine_id.clone()];
         Self {
-            cpus: count_cpus(&text("/sys/devices/system/cpu/online")),
+            cpus: i64::try_from(CpuSet::online().len()).unwrap_or(1).max(1),
             memory: meminfo(&text("/proc/meminfo"), "MemTotal"),
+            swap: meminfo(&text("/proc/meminfo"), "SwapTotal"),
             ephemeral_storage: file_system(root_dir).map_or(0, |f| i64::try_from(f.capacity).unwrap_or(i64::MAX)),
             system_uuid: system_uuid.into_iter().find(|t| !t.is_empty()).unwrap_or_default(),
             machine_id,
@@ -68,23 +72,24 @@ impl Machine {
         Resources { cpu_milli: self.cpus * 1000, memory: self.memory, ephemeral_storage: self.ephemeral_storage }
     }
 
-    pub fn allocatable(&self, reserved: (i64, i64)) -> Resources {
-        let capacity = self.capacity();
-        Resources {
-            cpu_milli: (capacity.cpu_milli - reserved.0).max(0),
-            memory: (capacity.memory - reserved.1).max(0),
-            ephemeral_storage: capacity.ephemeral_storage,
-        }
+    /// The capacity without the `withheld` amounts and without huge pages, which pods request separately.
+    pub fn allocatable(&self, withheld: Resources) -> Resources {
+        let huge_pages: i64 = self.hugepages.iter().map(|(_, bytes)| bytes).sum();
+        self.capacity().without(withheld).without(Resources { memory: huge_pages, ..Resources::default() })
     }
 }
 
-/// `0-3,8` → 5
-fn count_cpus(ranges: &str) -> i64 {
-    let count = |part: &str| -> Option<i64> {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        Some(last.trim().parse::<i64>().ok()? - first.trim().parse::<i64>().ok()? + 1)
-    };
-    ranges.split(',').filter_map(count).sum::<i64>().max(1)
+impl Resources {
+    /// The difference, but not less than nothing.
+    #[must_use]
+    pub fn without(self, other: Self) -> Self {
+        let rest = |all: i64, part: i64| all.saturating_sub(part).max(0);
+        Self {
+            cpu_milli: rest(self.cpu_milli, other.cpu_milli),
+            memory: rest(self.memory, other.memory),
+            ephemeral_storage: rest(self.ephemeral_storage, other.ephemeral_storage),
+        }
+    }
 }
 
 /// The value of a line in /proc/meminfo, in bytes.
@@ -129,9 +134,6 @@ mod tests {
 
     #[test]
     fn formats_of_the_kernel() {
-        for (text, count) in [("0-3", 4), ("0", 1), ("0-1,4-5,7", 5), ("", 1)] {
-            assert_eq!(count_cpus(text), count, "{text}");
-        }
         assert_eq!(meminfo("MemFree:  1 kB\nMemTotal:       16 kB\n", "MemTotal"), 16384);
         assert_eq!(os_image("NAME=x\nPRETTY_NAME=\"Debian 12\"\n"), "Debian 12");
     }

@@ -8,6 +8,7 @@ use cri::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use crate::machine::Machine;
 use crate::pod::{PodExt as _, QosClass, is_sidecar};
 use crate::quantities::parse;
 pub use crate::quantities::{milli, whole};
@@ -213,6 +214,18 @@ pub fn linux_resources(pod: &Pod, container: &Container, node_memory: i64) -> v1
     resources_on(Kernel::here(), pod, container, node_memory)
 }
 
+/// The swap that a container gets with `LimitedSwap`: the share that its request has of the node's memory. Only burstable
+/// containers that may exceed their request get any, and no critical ones.
+pub fn limited_swap(pod: &Pod, container: &Container, machine: &Machine) -> i64 {
+    let amount = |list: List| list.get("memory").map_or(0, whole);
+    let (request, limit) = (amount(requests(container)), amount(limits(container)));
+    let is_critical = pod.is_static() || pod.pod_spec().priority.is_some_and(|priority| priority >= 2_000_000_000);
+    if pod.qos_class() != QosClass::Burstable || is_critical || request == limit || request > machine.memory {
+        return 0;
+    }
+    i64::try_from(i128::from(request) * i128::from(machine.swap) / i128::from(machine.memory.max(1))).unwrap_or(0)
+}
+
 fn resources_on(kernel: &Kernel, pod: &Pod, container: &Container, node_memory: i64) -> v1::LinuxContainerResources {
     let (requests, limits) = (requests(container), effective_limits(pod.pod_spec(), container));
     let cpu_limit = limits.get("cpu").map(milli).filter(|v| *v > 0);
@@ -323,5 +336,18 @@ mod tests {
         let told = pod.containers().iter().map(|container| resources_on(&Kernel::default(), &pod, container, 4 << 30));
         let told: Vec<_> = told.map(|told| (told.cpu_quota, told.memory_limit_in_bytes, told.oom_score_adj)).collect();
         assert_eq!(told, [(100_000, 2 << 30, 875), (20_000, 2 << 30, 875)]);
+    }
+
+    #[test]
+    fn swap_follows_the_request() {
+        let machine = Machine { memory: 8 << 30, swap: 2 << 30, ..Machine::default() };
+        let swap = |resources: serde_json::Value| {
+            let spec = serde_json::json!({"containers": [{"name": "a", "resources": resources}]});
+            let pod: Pod = serde_json::from_value(serde_json::json!({"metadata": {}, "spec": spec})).expect("a pod");
+            limited_swap(&pod, &pod.containers()[0], &machine)
+        };
+        assert_eq!(swap(serde_json::json!({"requests": {"memory": "2Gi"}})), 512 << 20);
+        assert_eq!(swap(serde_json::json!({"requests": {"memory": "2Gi"}, "limits": {"memory": "2Gi"}})), 0);
+        assert_eq!(swap(serde_json::json!({})), 0);
     }
 }

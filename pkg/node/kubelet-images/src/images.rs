@@ -1,12 +1,15 @@
 //! Pulls images according to their policy: in parallel, each only once, with a growing delay after failures.
 
 mod credentials;
+mod providers;
 mod records;
+mod sharing;
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use cri::containerd::Containerd;
 use cri::{ImageService, v1};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -20,7 +23,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use self::credentials::credentials;
+pub use self::providers::{CredentialProviders, ProvidersError};
 use self::records::{Credential, Records};
+use crate::peers::Peers;
 
 /// The number of concurrent pulls; more would only share the same bandwidth.
 const PARALLEL_PULLS: usize = 5;
@@ -30,8 +35,9 @@ type Pull = Shared<BoxFuture<'static, Result<String, PullError>>>;
 /// A failed pull. All containers that wait for the pull get a clone.
 #[derive(Clone, Debug, thiserror::Error)]
 enum PullError {
-    #[error(transparent)]
-    Runtime(#[from] Arc<cri::Error>),
+    /// With the failures of the other sources.
+    #[error("{0}{others}", others = .1.iter().map(|other| format!("; {other}")).collect::<String>())]
+    Runtime(Arc<cri::Error>, Vec<String>),
     #[error("the kubelet no longer pulls images")]
     Closed,
 }
@@ -45,6 +51,23 @@ pub enum Outcome {
     Failed(Waiting),
 }
 
+/// The sources of images and logins besides registries and pull secrets.
+#[derive(Default)]
+pub struct Sources {
+    pub providers: Arc<CredentialProviders>,
+    /// Other nodes, and the store that takes their images.
+    pub peers: Option<(Peers, Containerd)>,
+}
+
+/// One pull.
+struct Request {
+    image: String,
+    credentials: Vec<Credential>,
+    sandbox: v1::PodSandboxConfig,
+    /// The pull policy `Always` asks for the registry's word on the tag and the login.
+    needs_registry: bool,
+}
+
 /// The images of this node.
 pub struct Images {
     service: Arc<dyn ImageService>,
@@ -54,6 +77,9 @@ pub struct Images {
     backoff: Backoff,
     slots: Arc<Semaphore>,
     records: Records,
+    sources: Sources,
+    /// Held while an image comes from a peer: containerd takes one writer for a blob.
+    fetching: tokio::sync::Mutex<()>,
 }
 
 /// Reports the progress of a pull in Events.
@@ -66,7 +92,7 @@ pub trait PullObserver: Send + Sync {
 }
 
 impl Images {
-    pub fn new(service: Arc<dyn ImageService>, root_dir: &Path) -> Arc<Self> {
+    pub fn new(service: Arc<dyn ImageService>, root_dir: &Path, sources: Sources) -> Arc<Self> {
         let slots = Arc::new(Semaphore::new(PARALLEL_PULLS));
         Arc::new(Self {
             service,
@@ -75,6 +101,8 @@ impl Images {
             backoff: Backoff::kubernetes(),
             slots,
             records: Records::open(root_dir),
+            sources,
+            fetching: tokio::sync::Mutex::default(),
         })
     }
 
@@ -138,7 +166,11 @@ impl Images {
                 observer.present(name);
                 Outcome::Present(image)
             }
-            _ => self.pull(name, &image, &key, credentials, sandbox, observer, done),
+            (policy, _) => {
+                let request =
+                    Request { image, credentials, sandbox: sandbox.clone(), needs_registry: policy == "Always" };
+                self.pull(name, &key, request, observer, done)
+            }
         }
     }
 
@@ -146,10 +178,8 @@ impl Images {
     fn pull(
         self: &Arc<Self>,
         name: &str,
-        image: &str,
         key: &str,
-        credentials: Vec<Credential>,
-        sandbox: &v1::PodSandboxConfig,
+        request: Request,
         observer: &Arc<dyn PullObserver>,
         done: impl Fn() + Send + 'static,
     ) -> Outcome {
@@ -163,11 +193,11 @@ impl Images {
         }
         observer.pulling(name);
         let (images, observer) = (self.clone(), observer.clone());
-        let (owned_name, owned_image, sandbox) = (name.to_owned(), image.to_owned(), sandbox.clone());
+        let owned_name = name.to_owned();
         let pull: BoxFuture<'static, Result<String, PullError>> = async move {
             let _slot = images.slots.acquire().await.map_err(|_| PullError::Closed)?;
             let started = std::time::Instant::now();
-            let result = images.pull_with(&owned_image, &credentials, &sandbox).await.map_err(Arc::new);
+            let result = images.obtain(request).await;
             match &result {
                 Ok(reference) => {
                     let size = images.service.image_status(reference).await.ok().flatten().map_or(0, |i| i.size);
@@ -175,7 +205,7 @@ impl Images {
                 }
                 Err(error) => observer.failed(&owned_name, &format!("Failed to pull image \"{owned_name}\": {error}")),
             }
-            Ok(result?)
+            result
         }
         .boxed();
         let pull = pull.shared();
@@ -185,6 +215,28 @@ impl Images {
             done();
         });
         Outcome::Pulling
+    }
+
+    /// Gets an image from its registry or from another node. A digest means the same everywhere, so peers come first. For
+    /// a tag, the node believes a peer only if the registry fails.
+    async fn obtain(&self, request: Request) -> Result<String, PullError> {
+        let Request { image, mut credentials, sandbox, needs_registry } = request;
+        let (asks_first, asks_last) = (!needs_registry && image.contains('@'), !needs_registry && !image.contains('@'));
+        let mut failures = Vec::new();
+        if asks_first && let Some(id) = self.fetch(&image, &credentials, &mut failures).await {
+            return Ok(id);
+        }
+        let (of_node, failed) = self.sources.providers.credentials(&image).await;
+        credentials.extend(of_node);
+        failures.extend(failed);
+        let error = match self.pull_with(&image, &credentials, &sandbox).await {
+            Ok(reference) => return Ok(reference),
+            Err(error) => error,
+        };
+        if asks_last && let Some(id) = self.fetch(&image, &credentials, &mut failures).await {
+            return Ok(id);
+        }
+        Err(PullError::Runtime(Arc::new(error), failures))
     }
 
     /// Tries each matching credential, or none if there are none, and records the one that works.

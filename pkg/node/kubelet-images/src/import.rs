@@ -1,21 +1,23 @@
-//! Imports images without a registry: the embedded pause image, and the archives in `agent/images`.
+//! Imports images without a registry: the embedded pause image, and archives.
 
 mod archive;
 mod docker;
-mod oci;
+pub mod folder;
+pub(crate) mod oci;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use cri::ImageService;
-use cri::containerd::bytes_source::Source;
+use cri::bytes_source::Source;
 use cri::containerd::{Containerd, Descriptor, LEASE_LIFETIME, Lease, cri_image_labels};
-use serde::{Deserialize, Serialize};
+use futures::{StreamExt as _, TryStreamExt as _};
 
+pub use self::folder::{imported, keep};
 use crate::pause;
 
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +32,9 @@ pub enum Error {
     Containerd(#[from] cri::Error),
     #[error("not an image archive: {0}")]
     Format(String),
+    /// Another node does not deliver an image.
+    #[error("{0}")]
+    Peer(String),
 }
 
 pub(crate) fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
@@ -102,10 +107,10 @@ pub async fn pause(containerd: &Containerd, images: &dyn ImageService) -> Result
         let references = oci::manifest_references(&image.config.digest, std::slice::from_ref(&image.layer.digest));
         let leaf = |blob: pause::Blob| Part {
             digest: blob.digest,
-            source: Source::Memory(blob.data),
+            source: Source::memory(blob.data),
             references: BTreeMap::new(),
         };
-        let manifest = Part { digest: image.manifest.digest, source: Source::Memory(image.manifest.data), references };
+        let manifest = Part { digest: image.manifest.digest, source: Source::memory(image.manifest.data), references };
         let parts = vec![leaf(image.layer), leaf(image.config), manifest];
         write(containerd, parts, &[(pause::IMAGE.to_owned(), target)], true).await?;
     }
@@ -113,109 +118,60 @@ pub async fn pause(containerd: &Containerd, images: &dyn ImageService) -> Result
     Ok(())
 }
 
-/// The result of importing a file, so that the next start does not import it again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
-    size: u64,
-    modified_seconds: u64,
-    names: Vec<String>,
-}
-
-/// Imports all new or changed archives in `folder`. Broken ones are logged and skipped.
-pub async fn folder(containerd: &Containerd, images: &Arc<dyn ImageService>, folder: &Path, records: &Path) {
-    let mut known = read(records);
-    let mut files: Vec<PathBuf> = fs::read_dir(folder).into_iter().flatten().flatten().map(|e| e.path()).collect();
-    files.retain(|path| is_archive(path));
-    files.sort();
-    for path in files {
-        let Ok(stamp) = stamp(&path) else { continue };
-        let before = known.get(&path).filter(|r| (r.size, r.modified_seconds) == stamp);
-        if let Some(record) = before
-            && all_present(containerd, &record.names).await
-        {
-            for name in &record.names {
-                if let Err(error) = name_by_id(containerd, &**images, name).await {
-                    tracing::warn!(name, %error, "cannot prepare an imported image for use as a volume");
-                }
-            }
-            continue;
-        }
-        let started = std::time::Instant::now();
-        match one(containerd, images, &path).await {
-            Ok(names) => {
-                tracing::info!(path = %path.display(), ?names, took = ?started.elapsed(), "images imported");
-                known.insert(path, Record { size: stamp.0, modified_seconds: stamp.1, names });
-            }
-            Err(error) => tracing::error!(path = %path.display(), %error, "skipping archive that cannot be imported"),
-        }
-    }
-    if let Ok(text) = serde_json::to_vec(&known) {
-        let _ = fs::write(records, text);
-    }
-}
-
-/// The file that records the imports.
-pub fn records(root_dir: &Path) -> PathBuf {
-    root_dir.join("imported-images.json")
-}
-
-/// The names of imported images. They cannot be pulled again, so they are never garbage collected.
-pub fn imported(records: &Path) -> HashSet<String> {
-    read(records).into_values().flat_map(|record| record.names).collect()
-}
-
-/// The recorded imports by archive. If the record is unreadable, it is empty and all archives are imported again.
-fn read(records: &Path) -> BTreeMap<PathBuf, Record> {
-    fs::read(records).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
-}
-
-fn is_archive(path: &Path) -> bool {
-    let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    [".tar", ".tar.gz", ".tgz", ".tar.zst"].iter().any(|suffix| name.ends_with(suffix))
-}
-
-fn stamp(path: &Path) -> io::Result<(u64, u64)> {
-    let metadata = fs::metadata(path)?;
-    let modified = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH).duration_since(UNIX_EPOCH);
-    Ok((metadata.len(), modified.unwrap_or_default().as_secs()))
-}
-
-async fn all_present(containerd: &Containerd, names: &[String]) -> bool {
-    for name in names {
-        if !matches!(containerd.image(name).await, Ok(Some(_))) {
-            return false;
-        }
-    }
-    true
-}
+/// Receives the number of bytes that an import has just written, and the size of all of its blobs.
+pub type Progress = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
 /// Imports one archive; returns the names of its images.
-pub async fn one(containerd: &Containerd, images: &Arc<dyn ImageService>, path: &Path) -> Result<Vec<String>, Error> {
+pub async fn one(
+    containerd: &Containerd,
+    images: &dyn ImageService,
+    path: &Path,
+    progress: Progress,
+) -> Result<Vec<String>, Error> {
     let owned = path.to_owned();
     let contents = tokio::task::spawn_blocking(move || archive::read(&owned)).await;
-    let contents = contents.map_err(|e| Error::Format(e.to_string()))??;
-    let names: Vec<String> = contents.names.iter().map(|(name, _)| name.clone()).collect();
-    write(containerd, contents.parts, &contents.names, false).await?;
-    for name in &names {
-        wait_visible(&**images, name).await;
-        name_by_id(containerd, &**images, name).await?;
+    let archive::Contents { parts, names } = contents.map_err(|e| Error::Format(e.to_string()))??;
+    let total: u64 = parts.iter().map(|part| part.source.size).sum();
+    let observed = |part: Part| {
+        let progress = progress.clone();
+        let chunks = part.source.chunks.inspect_ok(move |chunk| progress(chunk.len() as u64, total)).boxed();
+        Part { source: Source { size: part.source.size, chunks }, ..part }
+    };
+    add(containerd, images, parts.into_iter().map(observed).collect(), &names).await?;
+    Ok(names.into_iter().map(|(name, _)| name).collect())
+}
+
+/// Writes images, and returns when pods can use them.
+pub(crate) async fn add(
+    containerd: &Containerd,
+    images: &dyn ImageService,
+    parts: Vec<Part>,
+    names: &[(String, Descriptor)],
+) -> Result<(), Error> {
+    write(containerd, parts, names, false).await?;
+    for (name, target) in names {
+        wait_visible(images, name).await;
+        name_by_id(containerd, images, name, target).await?;
     }
-    Ok(names)
+    Ok(())
 }
 
 /// Gives an image its id as a second name, as a pull does. containerd finds the image of a volume by that name.
-async fn name_by_id(containerd: &Containerd, images: &dyn ImageService, name: &str) -> Result<(), Error> {
-    let (Some(image), Some(target)) = (images.image_status(name).await?, containerd.image(name).await?) else {
-        return Ok(());
-    };
+async fn name_by_id(
+    containerd: &Containerd,
+    images: &dyn ImageService,
+    name: &str,
+    target: &Descriptor,
+) -> Result<(), Error> {
+    let Some(image) = images.image_status(name).await? else { return Ok(()) };
     if containerd.image(&image.id).await?.is_none() {
-        containerd.put_image(&image.id, &target, cri_image_labels(false)).await?;
+        containerd.put_image(&image.id, target, cri_image_labels(false)).await?;
     }
     Ok(())
 }
 
 /// The full name as stored by containerd and CRI: with the registry and, for Docker's official images, `library/`.
-pub(crate) fn full_name(name: &str) -> String {
+pub fn full_name(name: &str) -> String {
     let tagged = apimachinery::image::normalize(name).unwrap_or_else(|| name.to_owned());
     match tagged.split_once('/') {
         None => format!("docker.io/library/{tagged}"),

@@ -1,4 +1,4 @@
-//! The node's private containerd and its images: pulls, imports of archives, and the pause image.
+//! The node's private containerd and its images: registries, pulls, other nodes as sources, imports of archives, and the pause image.
 //!
 //! It must not know the kubelet's workers. Start reading at [`images`], then [`containerd`].
 
@@ -6,3 +6,5 @@ pub mod containerd;
 pub mod images;
 pub mod import;
 pub mod pause;
+pub mod peers;
+pub mod registries;

@@ -18,7 +18,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     if let Ok(plugins) = std::env::var("CNI_BIN_DIR") {
         options.cni_bin_dir = plugins.into();
     }
-    let mut config = Config::new("standalone", data.join("agent/kubelet"), Runtime::Private(options));
+    let mut config = Config::new("standalone", data.join("agent/kubelet"), Runtime::Private(Box::new(options)));
     config.node_ips = vec![IpAddr::from([127, 0, 0, 1])];
     config.images_dir = Some(data.join("agent/images"));
     config.static_pods_dir = Some(data.join("manifests"));

@@ -10,8 +10,10 @@ use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::PodFailure;
 use kubelet_base::resources;
 
+use crate::sysctls::SysctlPattern;
+
 /// Returns upstream's reason and message if the pod cannot run beside `others`.
-pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &NodeView) -> Result<(), PodFailure> {
+pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &NodeView, sysctls: &[SysctlPattern]) -> Result<(), PodFailure> {
     fits(pod, others, node)?;
     if !matches_node(pod.pod_spec(), &node.name, &node.labels) {
         return Err(predicate("NodeAffinity"));
@@ -19,7 +21,7 @@ pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &NodeView) -> Result<(), PodF
     if ports_conflict(pod, others) {
         return Err(predicate("NodePorts"));
     }
-    check_sysctls(pod)?;
+    crate::sysctls::check(pod, sysctls)?;
     if let Some(os) = pod.pod_spec().os.as_ref().filter(|os| os.name != "linux") {
         let message = format!("Failed to admit pod as the OS field doesn't match node OS: {}", os.name);
         return Err(PodFailure::new("PodOSNotSupported", message));
@@ -79,39 +81,6 @@ pub fn fits(pod: &Pod, others: &[Arc<Pod>], node: &NodeView) -> Result<(), PodFa
     Ok(())
 }
 
-/// Kernel parameters that affect only the pod itself.
-const SAFE_SYSCTLS: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_wmem",
-];
-
-fn check_sysctls(pod: &Pod) -> Result<(), PodFailure> {
-    let sysctls = pod.pod_spec().security_context.as_ref().and_then(|s| s.sysctls.as_ref());
-    for sysctl in sysctls.into_iter().flatten() {
-        let name = sysctl.name.replace('/', ".");
-        let refusal = if !SAFE_SYSCTLS.contains(&name.as_str()) {
-            "not allowlisted"
-        } else if pod.host_network() && name.starts_with("net.") {
-            "not allowed with host net enabled"
-        } else {
-            continue;
-        };
-        let message = format!("forbidden sysctl: {:?} {refusal}", sysctl.name);
-        return Err(PodFailure::new("SysctlForbidden", message));
-    }
-    Ok(())
-}
-
 /// The host ports as (protocol, address, port).
 fn host_ports(pod: &Pod) -> Vec<(String, String, i32)> {
     let spec = pod.pod_spec();
@@ -159,7 +128,8 @@ mod tests {
             max_pods: 3,
         };
         let others: Vec<Arc<Pod>> = others.iter().map(|s| Arc::new(pod(s.clone()))).collect();
-        admit(&pod(spec), &others, &node).map_or_else(|f| format!("{}: {}", f.reason, f.message), |()| String::new())
+        admit(&pod(spec), &others, &node, &[])
+            .map_or_else(|f| format!("{}: {}", f.reason, f.message), |()| String::new())
     }
 
     fn cpu(value: &str) -> Value {

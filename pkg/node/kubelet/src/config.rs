@@ -6,13 +6,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Taint;
+use k8s_openapi::api::core::v1::{NodeAddress, Taint};
+use kubelet_base::machine::{Machine, Resources};
 use kubelet_images::containerd;
+use kubelet_images::images::CredentialProviders;
+use kubelet_images::peers::Peers;
 
+pub use crate::logs::rotate::LogLimits;
 use crate::pod_network::PodNetwork;
+pub use crate::pressure::Eviction;
+pub use crate::reservations::{Reservations, Reserved};
 use crate::resolv_conf::ResolvConf;
 use crate::shutdown;
-pub use crate::thresholds::{ThresholdError, Thresholds};
+pub use crate::sysctls::SysctlPattern;
+pub use crate::thresholds::{Amount, PerSignal, ThresholdError, Thresholds};
 
 /// Where the node has the Secrets and tokens of its pods.
 #[derive(Clone, Copy, Debug)]
@@ -23,13 +30,36 @@ pub struct Secrets {
     pub are_kept: bool,
 }
 
+/// The node's relation to a cloud controller manager.
+#[derive(Clone, Debug, Default)]
+pub struct Cloud {
+    /// A cloud controller manager initialises the node and owns its addresses.
+    pub is_external: bool,
+    /// The user chose the node's addresses, so that manager has to keep them.
+    pub has_chosen_addresses: bool,
+    pub provider_id: Option<String>,
+}
+
+/// The rules for the containers of a node.
+#[derive(Clone, Debug, Default)]
+pub struct Containers {
+    pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
+    /// Containers without a seccomp profile get the runtime's default.
+    pub seccomp_default: bool,
+    /// Burstable containers may use a part of the node's swap.
+    pub limited_swap: bool,
+    /// Containers of Guaranteed pods get whole processors for themselves.
+    pub static_cpus: bool,
+    pub logs: LogLimits,
+}
+
 /// The container runtime to use.
 #[derive(Clone, Debug)]
 pub enum Runtime {
     /// An existing runtime: `unix:///run/containerd/containerd.sock`.
     Endpoint(String),
     /// A private containerd, started by the kubelet.
-    Private(containerd::Options),
+    Private(Box<containerd::Options>),
 }
 
 /// The kubelet's validated configuration.
@@ -40,13 +70,21 @@ pub struct Config {
     pub node_name: String,
     /// The first one is the InternalIP, which the API server connects to.
     pub node_ips: Vec<IpAddr>,
+    /// Further addresses for the node's status.
+    pub other_addresses: Vec<NodeAddress>,
+    pub cloud: Cloud,
     pub runtime: Runtime,
+    /// The runtime's stores, if it is containerd.
+    pub(crate) containerd: Option<cri::containerd::Containerd>,
     /// Whether the runtime uses the systemd cgroup driver.
     pub(crate) systemd_cgroups: bool,
     /// The kubelet's state: pod volumes, checkpoints.
     pub root_dir: PathBuf,
-    /// Image archives in this folder are imported at startup.
+    /// Image archives in this folder are imported at startup, and when they change.
     pub images_dir: Option<PathBuf>,
+    pub credential_providers: Arc<CredentialProviders>,
+    /// The nodes with which this one shares images.
+    pub image_peers: Option<Peers>,
     /// Manifests in this folder are run as static pods.
     pub static_pods_dir: Option<PathBuf>,
     pub cluster_dns: Vec<IpAddr>,
@@ -63,10 +101,9 @@ pub struct Config {
     pub server: Option<Server>,
     pub timings: Timings,
     pub image_gc: ImageGc,
-    /// The thresholds for evicting pods when the node runs out of resources.
-    pub eviction_hard: Thresholds,
-    /// Resources that are not available to pods: (CPU in thousandths, bytes of memory).
-    pub reserved: (i64, i64),
+    pub eviction: Eviction,
+    pub reservations: Reservations,
+    pub containers: Containers,
     /// How to stop pods when the machine shuts down; `None` leaves them to the system.
     pub node_shutdown: Option<shutdown::Settings>,
     /// Filters the traffic of pods; `None` if another component does.
@@ -136,10 +173,15 @@ impl Config {
             client: None,
             node_name: node_name.to_owned(),
             node_ips: Vec::new(),
+            other_addresses: Vec::new(),
+            cloud: Cloud::default(),
+            containerd: None,
             runtime,
             systemd_cgroups: false,
             root_dir,
             images_dir: None,
+            credential_providers: Arc::default(),
+            image_peers: None,
             static_pods_dir: None,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
@@ -152,11 +194,17 @@ impl Config {
             server: None,
             timings: Timings::default(),
             image_gc: ImageGc::default(),
-            eviction_hard: Thresholds::default(),
-            reserved: (0, 0),
+            eviction: Eviction::default(),
+            reservations: Reservations::default(),
+            containers: Containers::default(),
             node_shutdown: None,
             pod_network: None,
         }
+    }
+
+    /// The resources that pods may request on this machine.
+    pub fn allocatable(&self, machine: &Machine) -> Resources {
+        self.reservations.allocatable(machine, &self.eviction.hard)
     }
 
     #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::EventType::Warning;
 use component_base::clock::until_beat;
@@ -15,7 +15,8 @@ use kubelet_base::resources;
 use kubelet_base::warn_once;
 
 use crate::kubelet::Kubelet;
-use crate::thresholds::{self, Shortage, Signal};
+use crate::pressure::{Due, Verdict};
+use crate::thresholds::{self, Observation, Shortage, Signal};
 
 mod storage;
 
@@ -24,12 +25,23 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const GRACE: Duration = Duration::from_secs(10);
 const CRITICAL: i32 = 2_000_000_000;
 
-/// All current shortages. A signal that cannot be measured does not count.
-pub async fn shortages(kubelet: &Arc<Kubelet>) -> Vec<Shortage> {
-    let image_fs = crate::gc::image_fs(kubelet).await.unwrap_or_default();
-    thresholds::shortages(&kubelet.config.eviction_hard, |signal| {
-        thresholds::observe(signal, &kubelet.config.root_dir, image_fs.as_ref())
-    })
+/// Measures all signals. One that cannot be measured does not count.
+pub async fn measure(kubelet: &Arc<Kubelet>) -> Verdict {
+    let (config, image_fs) = (&kubelet.config, crate::gc::image_fs(kubelet).await.unwrap_or_default());
+    let observe = |signal| {
+        let of_node = thresholds::observe(signal, &config.root_dir, image_fs.as_ref());
+        let of_pods = (signal == Signal::MemoryAvailable).then(|| memory_of_pods(kubelet)).flatten();
+        of_node.into_iter().chain(of_pods).min_by_key(|found| found.available)
+    };
+    kubelet.pressure.lock().judge(&config.eviction, Instant::now(), observe)
+}
+
+/// The memory that all pods have left together, if a reservation limits them.
+fn memory_of_pods(kubelet: &Kubelet) -> Option<Observation> {
+    let limit =
+        kubelet.config.reservations.memory_limit(&kubelet.machine).filter(|limit| *limit < kubelet.machine.memory);
+    let capacity = u64::try_from(limit?).ok()?;
+    Some(Observation { available: capacity.saturating_sub(kubelet.cgroups.working_set_of_pods()?), capacity })
 }
 
 /// Checks periodically until dropped.
@@ -38,20 +50,20 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     loop {
         tokio::time::sleep(until_beat(INTERVAL)).await;
         storage.look(&kubelet);
-        let Some(mut shortage) = shortages(&kubelet).await.first().copied() else { continue };
-        if shortage.signal.is_disk() {
+        let Some(mut due) = measure(&kubelet).await.due else { continue };
+        if due.shortage.signal.is_disk() {
             // Removing unused images hurts nobody, so it comes first.
             if let Err(error) = images.collect(&kubelet).await {
                 warn_once!((), error, "cannot remove unused images");
             }
-            let Some(left) = shortages(&kubelet).await.first().copied() else { continue };
-            shortage = left;
+            let Some(left) = measure(&kubelet).await.due else { continue };
+            due = left;
         }
-        evict_one(&kubelet, shortage).await;
+        evict_one(&kubelet, due).await;
     }
 }
 
-async fn evict_one(kubelet: &Arc<Kubelet>, shortage: Shortage) {
+async fn evict_one(kubelet: &Arc<Kubelet>, Due { shortage, is_soft }: Due) {
     let usage = usage(kubelet, shortage).await;
     let resource = shortage.signal.resource();
     let pods = kubelet.active_pods("");
@@ -65,7 +77,9 @@ async fn evict_one(kubelet: &Arc<Kubelet>, shortage: Shortage) {
         }
         return;
     };
-    evict(kubelet, &pod, PodFailure::disruption(EVICTED, message(&pod, shortage, used)), GRACE);
+    let grace =
+        Some(kubelet.config.eviction.max_pod_grace).filter(|grace| is_soft && !grace.is_zero()).unwrap_or(GRACE);
+    evict(kubelet, &pod, PodFailure::disruption(EVICTED, message(&pod, shortage, used)), grace);
 }
 
 fn evict(kubelet: &Kubelet, pod: &Pod, failure: PodFailure, grace: Duration) {

@@ -172,7 +172,10 @@ impl ImageGc {
         now: Instant,
     ) -> Result<u64, cri::Error> {
         let mut unused: Vec<v1::Image> = images.into_iter().filter(|i| !i.pinned && !is_used(i, used)).collect();
-        let kept = kubelet_images::import::imported(&kubelet_images::import::records(&kubelet.config.root_dir));
+        let mut kept = kubelet_images::import::imported(&kubelet.config.root_dir);
+        if let crate::config::Runtime::Private(options) = &kubelet.config.runtime {
+            kept.extend(options.pause_image.as_deref().map(kubelet_images::import::full_name));
+        }
         unused.retain(|i| !i.repo_tags.iter().any(|t| t == kubelet_images::pause::IMAGE || kept.contains(t)));
         unused.sort_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
         let mut freed = 0;

@@ -17,6 +17,7 @@ use kubelet_base::fields::NodeResources;
 use kubelet_base::machine::Machine;
 use kubelet_base::machine::NodeView;
 use kubelet_base::pod::PodExt as _;
+use kubelet_base::resources;
 use kubelet_devices::claims::Claims;
 use kubelet_devices::devices::Devices;
 use kubelet_images::images::Images;
@@ -30,8 +31,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cgroups::Cgroups;
 use crate::config::Config;
+use crate::cpu_manager::CpuManager;
 use crate::lookup_error::LookupError;
 use crate::pleg::Pleg;
+use crate::pressure::Pressure;
 use crate::probes::Probes;
 use crate::recent::Answers;
 use crate::resize::Allocations;
@@ -52,6 +55,8 @@ pub struct Kubelet {
     pub bound: Option<Informer<Pod>>,
     pub events: Events,
     pub cgroups: Cgroups,
+    pub cpu_manager: CpuManager,
+    pub pressure: Mutex<Pressure>,
     pub volumes: volumes::Plugins,
     pub csi: CsiHost,
     pub devices: Arc<Devices>,
@@ -90,12 +95,22 @@ impl Kubelet {
     }
 
     pub fn node_resources(&self) -> NodeResources {
-        let allocatable = self.machine.allocatable(self.config.reserved);
+        let allocatable = self.config.allocatable(&self.machine);
         NodeResources {
             cpu_milli: allocatable.cpu_milli,
             memory: allocatable.memory,
             ephemeral_storage: allocatable.ephemeral_storage,
         }
+    }
+
+    /// The limits of a container, for the runtime.
+    pub fn container_resources(&self, pod: &Pod, container: &Container) -> v1::LinuxContainerResources {
+        let mut all = resources::linux_resources(pod, container, self.machine.memory);
+        all.cpuset_cpus = self.cpu_manager.usable(pod.uid(), &container.name).to_string();
+        if let Some(swap) = all.unified.get_mut("memory.swap.max").filter(|_| self.config.containers.limited_swap) {
+            *swap = resources::limited_swap(pod, container, &self.machine).to_string();
+        }
+        all
     }
 
     /// The stored objects that the pod with this uid got from the server.
@@ -201,7 +216,7 @@ impl Kubelet {
     pub fn weigh_burstable(&self) {
         let burstable =
             self.active_pods("").into_iter().filter(|pod| pod.qos_class() == kubelet_base::pod::QosClass::Burstable);
-        let milli = burstable.map(|pod| kubelet_base::resources::pod_request_milli(pod.pod_spec(), "cpu")).sum();
+        let milli = burstable.map(|pod| resources::pod_request_milli(pod.pod_spec(), "cpu")).sum();
         if let Err(error) = self.cgroups.set_burstable_request(milli) {
             tracing::debug!(%error, "cannot set the weight of burstable pods");
         }
@@ -241,7 +256,7 @@ impl Kubelet {
         NodeView {
             name: self.config.node_name.clone(),
             labels: all,
-            allocatable: self.machine.allocatable(self.config.reserved),
+            allocatable: self.config.allocatable(&self.machine),
             max_pods: self.config.max_pods,
         }
     }

@@ -6,10 +6,12 @@
 
 pub mod actions;
 mod admission;
+mod allocatable;
 mod api_pods;
 mod bus;
 mod cgroups;
 pub mod config;
+mod cpu_manager;
 mod dns;
 mod drain;
 mod eviction;
@@ -25,8 +27,11 @@ mod pleg;
 mod plugins;
 pub mod pod_network;
 mod pod_resources;
+pub mod preconditions;
+mod pressure;
 mod probes;
 mod recent;
+mod reservations;
 mod resize;
 mod resolv_conf;
 mod runtime;
@@ -35,6 +40,7 @@ mod server;
 pub mod shutdown;
 mod static_pods;
 mod status;
+mod sysctls;
 mod thresholds;
 mod userns;
 mod worker;
@@ -93,8 +99,9 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
 async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error> {
     let (remote, systemd) = connect(&config, shutdown).await?;
     config.systemd_cgroups = systemd;
+    config.containerd = Some(remote.containerd());
     let kubelet = build(config, Arc::new(remote.clone()), Arc::new(remote.clone()), shutdown)?;
-    if let Err(error) = kubelet.cgroups.setup(kubelet.machine.cpus * 1000).await {
+    if let Err(error) = kubelet.cgroups.setup().await {
         let version = kubelet.cgroups.version();
         tracing::warn!(%error, ?version, "cannot create cgroups for pods; pod-level limits are not enforced");
     }
@@ -157,8 +164,16 @@ fn build(
     let volumes = volumes::Plugins::new(folders.clone())
         .with_secrets_in_memory(config.secrets.are_in_memory)
         .with(volumes::Csi::new(&csi, folders.clone()));
+    let peers = config.image_peers.clone().zip(config.containerd.clone());
+    let sources = images::Sources { providers: config.credential_providers.clone(), peers };
     let kubelet = Arc::new(kubelet::Kubelet {
-        images: images::Images::new(images, &config.root_dir),
+        images: images::Images::new(images, &config.root_dir, sources),
+        cpu_manager: cpu_manager::CpuManager::open(
+            &config.root_dir,
+            config.containers.static_cpus,
+            &config.reservations,
+        ),
+        pressure: parking_lot::Mutex::default(),
         services: informers.as_ref().map(|i| i.get(client::Scope::all())),
         node: informers.as_ref().map(|i| i.get(node_scope)),
         user_namespaces: userns::UserNamespaces::new(folders),
@@ -219,7 +234,13 @@ fn start_loops(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
     start_loop("kubelet-pleg", kubelet, runtime_events::run);
     start_loop("kubelet-relist", kubelet, runtime_events::relist);
     start_loop("kubelet-gc", kubelet, gc::run);
-    start_loop("kubelet-logs", kubelet, |kubelet| logs::rotate::run(kubelet.runtime.clone(), move || kubelet.pods()));
+    start_loop("kubelet-logs", kubelet, |kubelet| {
+        logs::rotate::run(kubelet.runtime.clone(), kubelet.config.containers.logs, move || kubelet.pods())
+    });
+    start_loop("kubelet-allocatable", kubelet, allocatable::run);
+    start_loop("kubelet-cpus", kubelet, |kubelet| async move {
+        kubelet.cpu_manager.follow(&*kubelet.runtime, || kubelet.unfinished_pods()).await;
+    });
     start_loop("kubelet-eviction", kubelet, eviction::run);
     start_loop("kubelet-clock", kubelet, follow_clock);
     start_loop("kubelet-plugins", kubelet, plugins::run);
@@ -258,11 +279,13 @@ fn start_imports(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
     let Some(folder) = kubelet.config.images_dir.clone() else {
         return;
     };
-    let (kubelet, containerd) = (kubelet.clone(), remote.containerd());
-    kubelet.shutdown.clone().spawn(async move {
-        let records = import::records(&kubelet.config.root_dir);
-        import::folder(&containerd, kubelet.images.service(), &folder, &records).await;
-        kubelet.notify_all();
+    let containerd = remote.containerd();
+    start_loop("kubelet-imports", kubelet, move |kubelet| {
+        let (containerd, folder) = (containerd.clone(), folder.clone());
+        async move {
+            let (images, root_dir) = (kubelet.images.service(), &kubelet.config.root_dir);
+            import::folder::follow(&containerd, images, &folder, root_dir, || kubelet.notify_all()).await;
+        }
     });
 }
 

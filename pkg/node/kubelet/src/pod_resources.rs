@@ -11,6 +11,7 @@ use device_plugin::pod_resources::{
     GetPodResourcesResponse, ListPodResourcesRequest, ListPodResourcesResponse, PodResources,
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kubelet_base::cpu_set::CpuSet;
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 use tokio::net::UnixListener;
 use tonic::{Request, Response, Status};
@@ -35,6 +36,10 @@ fn listen(folder: &Path) -> std::io::Result<UnixListener> {
     UnixListener::bind(socket)
 }
 
+fn ids(cpus: &CpuSet) -> Vec<i64> {
+    cpus.iter().copied().map(i64::from).collect()
+}
+
 struct Lister(Arc<Kubelet>);
 
 impl Lister {
@@ -42,6 +47,7 @@ impl Lister {
         let resources = |container: &Container| ContainerResources {
             name: container.name.clone(),
             devices: self.0.devices.listed(pod.uid(), &container.name),
+            cpu_ids: ids(&self.0.cpu_manager.exclusive(pod.uid(), &container.name).unwrap_or_default()),
             dynamic_resources: self.0.claims.listed(pod, container),
         };
         let lasting = pod.init_containers().iter().filter(|container| is_sidecar(container)).chain(pod.containers());
@@ -63,7 +69,8 @@ impl PodResourcesLister for Lister {
         &self,
         _: Request<AllocatableResourcesRequest>,
     ) -> Answer<AllocatableResourcesResponse> {
-        Ok(Response::new(AllocatableResourcesResponse { devices: self.0.devices.allocatable() }))
+        let (devices, cpu_ids) = (self.0.devices.allocatable(), ids(&self.0.cpu_manager.allocatable()));
+        Ok(Response::new(AllocatableResourcesResponse { devices, cpu_ids }))
     }
 
     async fn get(&self, request: Request<GetPodResourcesRequest>) -> Answer<GetPodResourcesResponse> {

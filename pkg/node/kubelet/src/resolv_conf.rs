@@ -28,6 +28,11 @@ impl ResolvConf {
         parsed
     }
 
+    /// Reads the file that the user has named.
+    pub fn read(path: &std::path::Path) -> std::io::Result<Self> {
+        std::fs::read_to_string(path).map(|text| Self::parse(&text))
+    }
+
     /// The node's own resolv.conf, or the real one if systemd-resolved's stub is configured there.
     pub fn of_node() -> Self {
         let read = |path: &str| std::fs::read_to_string(path).map(|text| Self::parse(&text)).ok();

@@ -17,6 +17,8 @@ pub enum ThresholdError {
     Signal(String),
     #[error("{part}: {why}")]
     Amount { part: String, why: String },
+    #[error("{0:?}: expected SIGNAL=VALUE such as memory.available=1m30s")]
+    Pair(String),
     #[error("{0} is given twice")]
     Repeated(String),
 }
@@ -43,6 +45,14 @@ const SIGNALS: [(Signal, &str, &str, &str); 6] = [
 ];
 
 impl Signal {
+    fn named(name: &str) -> Result<Self, ThresholdError> {
+        SIGNALS.iter().find(|row| row.1 == name).map(|row| row.0).ok_or_else(|| ThresholdError::Signal(name.to_owned()))
+    }
+
+    pub fn name(self) -> &'static str {
+        self.row().1
+    }
+
     fn row(self) -> &'static (Signal, &'static str, &'static str, &'static str) {
         // The table is in the order of the variants, which a test checks.
         &SIGNALS[self as usize]
@@ -77,21 +87,56 @@ pub enum Amount {
 }
 
 impl Amount {
-    fn of(self, capacity: u64) -> u64 {
+    pub fn of(self, capacity: u64) -> u64 {
         match self {
             Self::Count(count) => count,
-            // Exact enough: capacities are far below 2^53, and the result is between 0 and the capacity.
+            // Upstream keeps the share in 32 bits. With the same rounding, a node has the same allocatable amounts.
             #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss)]
-            Self::Percent(percent) => (capacity as f64 * percent / 100.0) as u64,
+            Self::Percent(percent) => (capacity as f64 * f64::from(percent as f32 / 100.0)) as u64,
         }
     }
+}
+
+/// Values by signal, written as `memory.available=1m30s,nodefs.available=2m`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PerSignal<T>(pub BTreeMap<Signal, T>);
+
+impl<T> Default for PerSignal<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T> PerSignal<T> {
+    /// Reads the pairs; `value` reads one value.
+    pub fn parse(text: &str, value: impl Fn(&str) -> Result<T, String>) -> Result<Self, ThresholdError> {
+        pairs(text, '=', ThresholdError::Pair, value).map(Self)
+    }
+}
+
+fn pairs<T>(
+    text: &str,
+    separator: char,
+    malformed: fn(String) -> ThresholdError,
+    value: impl Fn(&str) -> Result<T, String>,
+) -> Result<BTreeMap<Signal, T>, ThresholdError> {
+    let mut all = BTreeMap::new();
+    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        let (name, text) = part.split_once(separator).ok_or_else(|| malformed(part.to_owned()))?;
+        let signal = Signal::named(name)?;
+        let value = value(text).map_err(|why| ThresholdError::Amount { part: part.to_owned(), why })?;
+        if all.insert(signal, value).is_some() {
+            return Err(ThresholdError::Repeated(name.to_owned()));
+        }
+    }
+    Ok(all)
 }
 
 /// Thresholds by signal. Signals without a threshold are not watched.
 ///
 /// The string format is that of the kubelet's `--eviction-hard`: `memory.available<100Mi,nodefs.available<5%`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Thresholds(BTreeMap<Signal, Amount>);
+pub struct Thresholds(pub BTreeMap<Signal, Amount>);
 
 impl Default for Thresholds {
     /// Upstream's default for memory; for disks 5 %, like k3s, which small machines can spare.
@@ -111,17 +156,18 @@ impl FromStr for Thresholds {
     type Err = ThresholdError;
 
     fn from_str(text: &str) -> Result<Self, ThresholdError> {
-        let mut all = BTreeMap::new();
-        for part in text.split(',').filter(|part| !part.is_empty()) {
-            let (name, amount) = part.split_once('<').ok_or_else(|| ThresholdError::Form(part.to_owned()))?;
-            let row = SIGNALS.iter().find(|row| row.1 == name);
-            let signal = row.ok_or_else(|| ThresholdError::Signal(name.to_owned()))?.0;
-            let amount = amount.parse().map_err(|why| ThresholdError::Amount { part: part.to_owned(), why })?;
-            if all.insert(signal, amount).is_some() {
-                return Err(ThresholdError::Repeated(name.to_owned()));
-            }
-        }
-        Ok(Self(all))
+        pairs(text, '<', ThresholdError::Form, str::parse).map(Self)
+    }
+}
+
+impl Thresholds {
+    pub fn none() -> Self {
+        Self(BTreeMap::new())
+    }
+
+    /// The amount that must stay available of this capacity.
+    pub fn of(&self, signal: Signal, capacity: u64) -> u64 {
+        self.0.get(&signal).map_or(0, |amount| amount.of(capacity))
     }
 }
 
@@ -172,12 +218,17 @@ pub struct Shortage {
     pub wanted: u64,
 }
 
-/// The signals below their thresholds. Memory comes first, because it runs out fastest.
-pub fn shortages(thresholds: &Thresholds, observe: impl Fn(Signal) -> Option<Observation>) -> Vec<Shortage> {
+/// The signals below their thresholds, which `margin` raises. Memory comes first, because it runs out fastest.
+pub fn shortages(
+    thresholds: &Thresholds,
+    margin: impl Fn(Signal) -> Option<Amount>,
+    observe: impl Fn(Signal) -> Option<Observation>,
+) -> Vec<Shortage> {
     let short = |(signal, amount): (&Signal, &Amount)| {
         let Observation { available, capacity } = observe(*signal)?;
         let wanted = amount.of(capacity);
-        (available < wanted).then_some(Shortage { signal: *signal, available, wanted })
+        let margin = margin(*signal).map_or(0, |margin| margin.of(capacity));
+        (available < wanted.saturating_add(margin)).then_some(Shortage { signal: *signal, available, wanted })
     };
     thresholds.0.iter().filter_map(short).collect()
 }
@@ -205,7 +256,7 @@ fn memory() -> Option<Observation> {
 }
 
 /// Processes and threads, which share a limit.
-fn processes() -> Option<Observation> {
+pub fn processes() -> Option<Observation> {
     let limit = |name: &str| -> Option<u64> {
         std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse().ok()
     };
@@ -251,10 +302,14 @@ mod tests {
     fn what_falls_below_its_threshold_is_short() {
         let thresholds = "memory.available<100,nodefs.available<10%,pid.available<10".parse().expect("known");
         let short = |available: u64| -> Vec<Signal> {
-            let found = shortages(&thresholds, |signal| {
-                let measured = signal != Signal::PidAvailable;
-                measured.then_some(Observation { available, capacity: 500 })
-            });
+            let found = shortages(
+                &thresholds,
+                |_| None,
+                |signal| {
+                    let measured = signal != Signal::PidAvailable;
+                    measured.then_some(Observation { available, capacity: 500 })
+                },
+            );
             found.iter().map(|shortage| shortage.signal).collect()
         };
         assert_eq!(short(100), []);

@@ -172,6 +172,7 @@ impl Worker {
         let uid = self.desired.lock().pod.uid().to_owned();
         self.kubelet.allocations.leave(&uid);
         self.kubelet.retry_resizes(&uid);
+        self.kubelet.cpu_manager.wake();
         self.wait_for_deletion().await;
         self.clean_up(interrupted).await;
     }

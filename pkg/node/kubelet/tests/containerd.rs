@@ -84,7 +84,8 @@ async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
     }
     let mut options = containerd::Options::below(data.path());
     options.state = data.path().join("run");
-    let mut config = Config::new("kubelet-test", data.path().join("kubelet"), Runtime::Private(options.clone()));
+    let mut config =
+        Config::new("kubelet-test", data.path().join("kubelet"), Runtime::Private(Box::new(options.clone())));
     config.node_ips = vec![[127, 0, 0, 1].into()];
     config.images_dir = Some(images);
     config.static_pods_dir = Some(manifests.clone());

@@ -11,6 +11,7 @@ mod balancers;
 mod groups;
 pub mod growth;
 mod healing;
+mod images;
 pub mod inside;
 mod installing;
 mod joining;
@@ -22,8 +23,10 @@ mod manual;
 pub mod pair;
 mod policies;
 mod power;
+pub mod registry;
 mod scenarios;
 mod serving;
+mod settings;
 mod store;
 mod store_faults;
 mod together;
@@ -40,6 +43,7 @@ use anyhow::{Context as _, bail, ensure};
 
 pub use self::joining::wait_members;
 pub use self::scenarios::{Scenario, explain, explained, wait_nodes};
+pub use self::together::{hosts, start};
 use crate::cluster::binary;
 use crate::families::{Families, at};
 use crate::host;
@@ -312,6 +316,13 @@ impl Host {
     /// Returns the path of the kubeconfig that the server wrote.
     pub fn kubeconfig(&self) -> PathBuf {
         self.dir.join("etc/coracle.yaml")
+    }
+
+    /// Writes a file that the host sees below `/etc/coracle` (`etc/…`) or `/var/lib/coracle` (`data/…`).
+    pub fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
+        let file = self.dir.join(path);
+        fs::create_dir_all(file.parent().unwrap_or(&self.dir))?;
+        Ok(fs::write(file, text)?)
     }
 
     /// Returns the token for joining this server.

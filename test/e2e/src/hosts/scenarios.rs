@@ -17,6 +17,8 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("work_moves_off_nodes", work::moves),
     ("no_request_stops_a_server", super::growth::is_contained),
     ("replacing_keys_loses_nothing", super::keys::replaced),
+    ("images_stay_available_and_private", super::images::stay_available),
+    ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),
     ("an_agent_that_was_away_heals", healing::an_agent_returns),
     ("a_thawed_server_blames_nobody", healing::a_server_thaws),
     ("hosts_do_not_disturb_each_other", apart),

@@ -57,8 +57,11 @@ impl Connector {
     }
 }
 
-/// Resolves the name and tries each of its addresses.
+/// Uses the proxy, or resolves the name and tries each of its addresses.
 async fn to_host(name: &str, port: u16) -> Result<BoxStream, String> {
+    if let Some(stream) = component_base::proxy::tunnel(name, port).await {
+        return Ok(Box::new(stream.map_err(|error| error.to_string())?));
+    }
     let found =
         tokio::net::lookup_host((name, port)).await.map_err(|_| format!("dial tcp: lookup {name}: no such host"))?;
     let mut failed = format!("dial tcp: lookup {name}: no such host");

@@ -122,11 +122,13 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
 /// In `kube-system`.
 pub const ROLES: &[RoleRow] = &[
     role("coracle:local-path-provisioner", &[("create,delete,get", "", "configmaps", "")]),
+    role("coracle:dns", &[("get,list,watch", "", "configmaps", "coredns-custom")]),
     role("coracle:node-identity", &[("create,delete,get,list,patch,update,watch", "", "secrets", "")]),
 ];
 
 /// In `kube-system`.
 pub const BINDINGS: &[BindingRow] = &[
     bound("coracle:local-path-provisioner", "coracle:local-path-provisioner", &[LOCAL_PATH, MANAGER]),
+    bound("coracle:dns", "coracle:dns", &[NODES, Who::Account("kube-system", "coredns")]),
     bound("coracle:node-identity", "coracle:node-identity", &[CERTIFICATES, MANAGER]),
 ];

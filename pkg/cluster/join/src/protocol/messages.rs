@@ -20,6 +20,12 @@ pub struct ClusterInfo {
     pub secondary: Option<ClusterRanges>,
     pub cluster_domain: String,
     pub flannel_backend: String,
+    /// The parts that all agents leave out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled: Vec<String>,
+    /// Whether nodes share their images.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub embedded_registry: bool,
     /// The authorities of the clients that may call the kubelet, PEM. The first one signs.
     pub client_ca: String,
     /// The same for servers. Earlier versions do not send it.

@@ -69,6 +69,7 @@ impl Gateway {
             has: self.current().flatten().collect(),
             chosen: self.chosen().filter(|text| shared(text, servers).is_none()).map(str::to_owned).collect(),
             families: Family::BOTH.to_vec(),
+            sharing: None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Addresses that belong to one Service or Gateway alone, without I/O.
+//! Addresses that belong to one Gateway, or to Services that agree to share them, without I/O.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use families::{Family, HasFamily as _};
 
-use super::host::Host;
+use super::host::{Host, HostPort};
 use super::service::Service;
 
 /// A range of addresses of one family.
@@ -23,9 +23,26 @@ pub struct Claim {
     /// The addresses that the user chose; empty for any.
     pub chosen: Vec<String>,
     pub families: Vec<Family>,
+    pub sharing: Option<Sharing>,
+}
+
+/// Services with the same key may have one address if their ports differ.
+#[derive(Clone, Debug)]
+pub struct Sharing {
+    pub key: String,
+    pub ports: Vec<HostPort>,
+}
+
+struct Owner {
+    name: String,
+    sharing: Option<Sharing>,
 }
 
 impl Claim {
+    fn as_owner(&self) -> Owner {
+        Owner { name: self.owner.clone(), sharing: self.sharing.clone() }
+    }
+
     fn includes_family_of(&self, address: &IpAddr) -> bool {
         self.families.contains(&address.family())
     }
@@ -35,7 +52,7 @@ impl Claim {
 pub struct Pool<'a> {
     ranges: &'a [AddressRange],
     /// Machines and Services of other controllers may be within the ranges as well.
-    owners: HashMap<IpAddr, String>,
+    owners: HashMap<IpAddr, Vec<Owner>>,
 }
 
 impl<'a> Pool<'a> {
@@ -46,10 +63,12 @@ impl<'a> Pool<'a> {
         }
         for host in hosts {
             let addresses = host.external.iter().chain(&host.internal);
-            pool.owners.extend(addresses.map(|address| (*address, format!("node {}", host.name))));
+            let owner = || vec![Owner { name: format!("node {}", host.name), sharing: None }];
+            pool.owners.extend(addresses.map(|address| (*address, owner())));
         }
         for claim in services.iter().filter(|service| service.is_foreign()).map(|service| service.claim()) {
-            pool.owners.extend(claim.has.iter().map(|address| (*address, claim.owner.clone())));
+            let owner = || vec![Owner { sharing: None, ..claim.as_owner() }];
+            pool.owners.extend(claim.has.iter().map(|address| (*address, owner())));
         }
         pool
     }
@@ -58,8 +77,12 @@ impl<'a> Pool<'a> {
     pub fn keep(&mut self, claim: &Claim) {
         for address in &claim.has {
             let is_wanted = claim.chosen.is_empty() || claim.chosen.iter().any(|text| text.parse() == Ok(*address));
-            if is_wanted && self.has(address) && claim.includes_family_of(address) {
-                self.owners.entry(*address).or_insert_with(|| claim.owner.clone());
+            if is_wanted
+                && self.has(address)
+                && claim.includes_family_of(address)
+                && self.rival(claim, address).is_none()
+            {
+                self.give(claim, *address);
             }
         }
     }
@@ -77,8 +100,30 @@ impl<'a> Pool<'a> {
         let mut addresses: Vec<IpAddr> = found.into_iter().flatten().collect();
         addresses.sort_unstable();
         addresses.dedup();
-        self.owners.extend(addresses.iter().map(|address| (*address, claim.owner.clone())));
+        addresses.iter().for_each(|address| self.give(claim, *address));
         (addresses, obstacle)
+    }
+
+    fn give(&mut self, claim: &Claim, address: IpAddr) {
+        if !self.belongs_to(claim, &address) {
+            self.owners.entry(address).or_default().push(claim.as_owner());
+        }
+    }
+
+    fn belongs_to(&self, claim: &Claim, address: &IpAddr) -> bool {
+        self.owners.get(address).into_iter().flatten().any(|owner| owner.name == claim.owner)
+    }
+
+    /// Says who keeps this claim from an address.
+    fn rival(&self, claim: &Claim, address: &IpAddr) -> Option<String> {
+        let mut others = self.owners.get(address)?.iter().filter(|owner| owner.name != claim.owner);
+        others.find_map(|other| match (&claim.sharing, &other.sharing) {
+            (Some(own), Some(theirs)) if own.key == theirs.key => {
+                let port = own.ports.iter().find(|port| theirs.ports.contains(port))?;
+                Some(format!("{}, which also has the port {port}", other.name))
+            }
+            _ => Some(other.name.clone()),
+        })
     }
 
     /// The wanted families of which the pool has addresses.
@@ -87,14 +132,19 @@ impl<'a> Pool<'a> {
         claim.families.iter().filter(is_served).copied().collect()
     }
 
-    /// The own address or the first free one.
+    /// The own address, one to share, or the first free one.
     fn find(&self, claim: &Claim, family: Family) -> Result<IpAddr, String> {
-        let own = claim.has.iter().copied().find(|address| {
-            family.includes(*address) && self.has(address) && self.owners.get(address) == Some(&claim.owner)
-        });
+        let own = claim
+            .has
+            .iter()
+            .copied()
+            .find(|address| family.includes(*address) && self.has(address) && self.belongs_to(claim, address));
         let ranges = self.ranges.iter().filter(|range| family.includes(*range.start()));
         let mut free = ranges.flat_map(addresses).filter(|address| !self.owners.contains_key(address));
-        own.or_else(|| free.next()).ok_or_else(|| "no load balancer address is free".to_owned())
+        let can_share =
+            |address: &&IpAddr| family.includes(**address) && self.has(address) && self.rival(claim, address).is_none();
+        let shared = || self.owners.keys().filter(|_| claim.sharing.is_some()).filter(can_share).min().copied();
+        own.or_else(shared).or_else(|| free.next()).ok_or_else(|| "no load balancer address is free".to_owned())
     }
 
     /// Checks an address that the user chose.
@@ -106,10 +156,8 @@ impl<'a> Pool<'a> {
         if !claim.includes_family_of(&address) {
             return Err(format!("the chosen address {address} is not of the Service's address family"));
         }
-        match self.owners.get(&address) {
-            Some(other) if *other != claim.owner => Err(format!("the chosen address {address} belongs to {other}")),
-            _ => Ok(address),
-        }
+        self.rival(claim, &address)
+            .map_or(Ok(address), |other| Err(format!("the chosen address {address} belongs to {other}")))
     }
 
     fn has(&self, address: &IpAddr) -> bool {

@@ -107,3 +107,23 @@ fn users_choose_addresses_that_are_free() {
         assert_eq!(taken(&ranges, services.clone()), expected, "{services:?}");
     }
 }
+
+#[test]
+fn services_with_one_key_and_different_ports_share_an_address() {
+    let sharing = |name, key: &str, protocol: &str, chosen: &str| {
+        let mut one =
+            service(name, &[], &json!({ "ports": [{ "port": 53, "protocol": protocol }], "loadBalancerIP": chosen }));
+        one["metadata"]["annotations"] = json!({ "metallb.universe.tf/allow-shared-ip": key });
+        one
+    };
+    let services = vec![
+        sharing("tcp", "dns", "TCP", ""),
+        sharing("udp", "dns", "UDP", ""),
+        sharing("other-key", "mail", "SCTP", ""),
+        sharing("same-port", "dns", "UDP", "192.0.2.2"),
+        sharing("chosen", "dns", "SCTP", "192.0.2.2"),
+    ];
+    let refused = " (the chosen address 192.0.2.2 belongs to Service ns/udp, which also has the port 53/UDP)";
+    let expected = ["192.0.2.2", "192.0.2.2", "192.0.2.3", refused, "192.0.2.2"];
+    assert_eq!(taken(&[range("192.0.2.2", "192.0.2.9")], services), expected);
+}

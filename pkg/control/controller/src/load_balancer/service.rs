@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::MANAGER;
 use super::host::HostPort;
-use super::pool::Claim;
+use super::pool::{Claim, Sharing};
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -85,6 +85,9 @@ pub struct Ingress {
 const CHOSEN: [&str; 3] =
     ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "kube-vip.io/loadbalancerIPs"];
 
+/// MetalLB's annotations for the key of Services that share an address.
+const SHARING: [&str; 2] = ["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
+
 client::cached!(Service, "", "v1", "services", at metadata);
 
 impl Metadata {
@@ -153,11 +156,13 @@ impl Service {
     /// What the Service wants from the pool.
     pub fn claim(&self) -> Claim {
         let families = Family::BOTH.into_iter().filter(|family| self.has_family(*family));
+        let key = SHARING.iter().find_map(|name| self.metadata.annotations.get(*name)).filter(|key| !key.is_empty());
         Claim {
             owner: format!("Service {}", self.metadata.key()),
             has: self.status.addresses().flatten().collect(),
             chosen: self.chosen().into_iter().map(str::to_owned).collect(),
             families: families.collect(),
+            sharing: key.map(|key| Sharing { key: key.clone(), ports: self.ports().collect() }),
         }
     }
 

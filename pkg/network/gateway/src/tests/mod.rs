@@ -29,6 +29,7 @@ use crate::types::Secret;
 
 fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
     crate::Config {
+        cluster_domain: "cluster.local".to_owned(),
         informers,
         address: Ipv4Addr::LOCALHOST.into(),
         node: "server".to_owned(),

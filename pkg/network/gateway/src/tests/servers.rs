@@ -89,7 +89,7 @@ impl Gateway {
     pub fn route_to(&self, addresses: &[SocketAddr], protocol: Protocol) {
         let backend = Backend::default();
         let nodes = addresses.iter().map(|address| (*address, address.to_string())).collect();
-        backend.set(Endpoints { protocol, nodes, addresses: addresses.to_vec() });
+        backend.set(Endpoints { protocol, nodes, addresses: addresses.to_vec(), name: None });
         self.route_by(Rule::to(Arc::new(backend)));
     }
 

@@ -1,6 +1,8 @@
 //! A private containerd. It is configured and started here, or adopted if it is already running, and keeps running when
 //! the kubelet stops. So a restart of the kubelet restarts no containers.
 
+mod hosts;
+pub mod runtimes;
 mod settings;
 
 use std::fs;
@@ -11,10 +13,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use component_base::Shutdown;
+use component_base::proxy::Proxies;
 use cri::{Remote, RuntimeService as _};
 use kubelet_base::warn_once;
 use rustix::process::{Pid, PidfdFlags, Signal};
 use tokio::io::unix::AsyncFd;
+
+use self::runtimes::find;
+use crate::registries::Registries;
 
 /// The startup timeout; most of that time goes into loading images and containers.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,7 +28,7 @@ const READY_FIRST: Duration = Duration::from_millis(10);
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The locations of the private containerd.
+/// The locations and settings of the private containerd.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Images, snapshots and metadata: `<data-dir>/agent/containerd`.
@@ -33,6 +39,17 @@ pub struct Options {
     pub cni_conf_dir: PathBuf,
     /// The `certs.d` folder with registry mirrors and credentials.
     pub registry_config_dir: PathBuf,
+    pub registries: Registries,
+    /// The folder with the user's additions to the configuration.
+    pub drop_in_dir: Option<PathBuf>,
+    /// The runtimes besides runc.
+    pub runtimes: Vec<runtimes::Handler>,
+    pub default_runtime: Option<String>,
+    pub snapshotter: Option<String>,
+    /// `None` for the built-in one.
+    pub pause_image: Option<String>,
+    pub selinux: bool,
+    pub proxies: Proxies,
 }
 
 impl Options {
@@ -45,7 +62,31 @@ impl Options {
             cni_bin_dir: agent.join("cni/bin"),
             cni_conf_dir: agent.join("cni/net.d"),
             registry_config_dir: agent.join("containerd/certs.d"),
+            registries: Registries::default(),
+            drop_in_dir: None,
+            runtimes: Vec::new(),
+            default_runtime: None,
+            snapshotter: None,
+            pause_image: None,
+            selinux: false,
+            proxies: Proxies::default(),
         }
+    }
+
+    /// Checks the settings, and changes nothing.
+    pub fn check(&self) -> Result<(), Error> {
+        if self.selinux && !Path::new("/sys/fs/selinux/enforce").exists() {
+            return Err(Error::NoSelinux);
+        }
+        self.config().and_then(|_| hosts::check(&self.registry_config_dir, &self.registries))
+    }
+
+    fn config(&self) -> Result<String, Error> {
+        settings::config_toml(self, &find("runc").ok_or(Error::MissingRunc)?, &settings::Machine::detect(&self.root))
+    }
+
+    fn config_file(&self) -> PathBuf {
+        self.root.join("config.toml")
     }
 
     pub fn socket(&self) -> PathBuf {
@@ -69,6 +110,20 @@ pub enum Error {
     Missing,
     #[error("runc was not found on PATH: install it (Debian: apt-get install runc)")]
     MissingRunc,
+    #[error("{}: {why}", file.display())]
+    DropIn { file: PathBuf, why: String },
+    #[error("--default-runtime {0}: this runtime is not installed, and no file in --containerd-config-dir defines it")]
+    UnknownRuntime(String),
+    #[error(
+        "--snapshotter {0}: containerd has no such snapshotter; declare it in proxy_plugins, in --containerd-config-dir"
+    )]
+    UnknownSnapshotter(String),
+    #[error("--selinux: SELinux is not enabled on this machine")]
+    NoSelinux,
+    #[error("{} and registries.yaml describe the same registry; keep one of them", .0.display())]
+    OwnHostsFile(PathBuf),
+    #[error("cannot write the configuration of containerd: {0}")]
+    Config(#[from] pki::Error),
     #[error("{what}: {source}")]
     Io {
         what: String,
@@ -120,11 +175,37 @@ pub async fn stop(options: &Options) -> Result<(), Error> {
         return Ok(());
     };
     rustix::process::kill_process(process.pid, Signal::TERM).map_err(|e| io_error("stopping containerd")(e.into()))?;
-    let _ = tokio::time::timeout(STOP_TIMEOUT, process.ended()).await;
+    if tokio::time::timeout(STOP_TIMEOUT, process.ended()).await.is_err() {
+        // Fails only if it has ended after all.
+        let _ = rustix::process::kill_process(process.pid, Signal::KILL);
+        let _ = tokio::time::timeout(STOP_TIMEOUT, process.ended()).await;
+    }
     Ok(())
 }
 
+/// Writes the configuration. A containerd that runs with another one is stopped; its containers keep running.
+async fn configure(options: &Options) -> Result<(), Error> {
+    for folder in [&options.root, &options.state, &options.cni_bin_dir, &options.cni_conf_dir] {
+        fs::create_dir_all(folder).map_err(io_error(format!("creating {}", folder.display())))?;
+    }
+    hosts::write(&options.registry_config_dir, &options.registries)?;
+    let (file, text) = (options.config_file(), options.config()?);
+    // Without a write, containerd also starts on a full disk.
+    if fs::read_to_string(&file).is_ok_and(|present| present == text) {
+        return Ok(());
+    }
+    // The file changes only after the stop, so that it always describes the running containerd.
+    let next = file.with_extension("next");
+    pki::write_private(&next, text.as_bytes())?;
+    if Process::from_pid_file(options).is_some() {
+        tracing::info!("the configuration of containerd has changed; restarting it, while containers keep running");
+        stop(options).await?;
+    }
+    fs::rename(&next, &file).map_err(io_error(format!("writing {}", file.display())))
+}
+
 async fn start_or_adopt(options: &Options, remote: &Remote) -> Result<Process, Error> {
+    configure(options).await?;
     if let Some(process) = Process::from_pid_file(options) {
         wait_ready(options, remote, &process).await?;
         tracing::info!(pid = process.pid.as_raw_nonzero().get(), "using the containerd that is already running");
@@ -136,33 +217,16 @@ async fn start_or_adopt(options: &Options, remote: &Remote) -> Result<Process, E
     Ok(process)
 }
 
-/// Finds a program on PATH, or in Debian's folders, which a service's PATH may lack.
-fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
-    folders.extend(["/usr/local/bin", "/usr/bin", "/usr/local/sbin", "/usr/sbin", "/sbin", "/bin"].map(PathBuf::from));
-    folders.into_iter().map(|folder| folder.join(program)).find(|file| file.is_file())
-}
-
 fn start(options: &Options) -> Result<Process, Error> {
     let program = find("containerd").ok_or(Error::Missing)?;
-    let runc = find("runc").ok_or(Error::MissingRunc)?;
-    for folder in [&options.root, &options.state, &options.cni_bin_dir, &options.cni_conf_dir] {
-        fs::create_dir_all(folder).map_err(io_error(format!("creating {}", folder.display())))?;
-    }
-    let config = options.root.join("config.toml");
-    let text = settings::config_toml(options, &runc, &settings::Machine::detect(&options.root));
-    // Without a write, containerd also starts on a full disk.
-    if !fs::read_to_string(&config).is_ok_and(|present| present == text) {
-        fs::write(&config, text).map_err(io_error(format!("writing {}", config.display())))?;
-    }
     let log_path = options.root.join("containerd.log");
     let log = fs::OpenOptions::new().create(true).append(true).open(&log_path);
     let log = log.map_err(io_error(format!("opening {}", log_path.display())))?;
     let errors = log.try_clone().map_err(io_error("opening the log twice"))?;
     let child = Command::new(program)
         .arg("--config")
-        .arg(&config)
+        .arg(options.config_file())
+        .envs(options.proxies.variables())
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(errors)
@@ -227,7 +291,7 @@ impl Process {
     fn from_pid_file(options: &Options) -> Option<Self> {
         let pid: i32 = fs::read_to_string(options.pid_file()).ok()?.trim().parse().ok()?;
         let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-        let config = options.root.join("config.toml");
+        let config = options.config_file();
         let ours = command.split(|b| *b == 0).any(|arg| arg == config.as_os_str().as_encoded_bytes());
         Pid::from_raw(pid).filter(|_| ours).and_then(Self::open)
     }

@@ -1,9 +1,17 @@
 //! Generates the configuration of the private containerd.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{Options, uses_systemd_cgroups};
+use apimachinery::text::read_settings;
+use serde::Deserialize as _;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use toml::{Table, Value};
+
+use super::runtimes::RUNC_SHIM;
+use super::{Error, Options, uses_systemd_cgroups};
 
 /// The properties of the machine that affect the configuration.
 #[derive(Clone, Copy, Debug)]
@@ -23,14 +31,14 @@ impl Machine {
     pub fn detect(root: &Path) -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let capable = has_capability(&status, CAP_SYS_RESOURCE);
-        if !capable {
+        if !capable && client::should_log("CAP_SYS_RESOURCE") {
             tracing::info!("CAP_SYS_RESOURCE is missing; containers cannot get an oom_score_adj below our own");
         }
         // An overlay cannot be mounted on another overlay.
         let on_overlay = rustix::fs::statfs(root).is_ok_and(|s| s.f_type as u64 == OVERLAYFS_MAGIC);
         let known = fs::read_to_string("/proc/filesystems").unwrap_or_default();
         let overlayfs = !on_overlay && known.lines().any(|l| l.trim_end().ends_with("overlay"));
-        if !overlayfs {
+        if !overlayfs && client::should_log("overlayfs") {
             tracing::info!("overlayfs does not work here; copying images instead (native snapshotter)");
         }
         Self {
@@ -48,73 +56,128 @@ fn has_capability(status: &str, number: u32) -> bool {
     bits >> number & 1 == 1
 }
 
-/// Uses version 2 of the format, which containerd 1.4 to 2.x can read.
-pub fn config_toml(options: &Options, runc: &Path, machine: &Machine) -> String {
-    let quote = |path: &Path| format!("{:?}", path.display().to_string());
-    let snapshotter = if machine.overlayfs { "overlayfs" } else { "native" };
-    format!(
-        r#"# Generated; changes are overwritten.
-version = 2
-root = {root}
-state = {state}
-disabled_plugins = [
-  "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.devmapper",
-  "io.containerd.snapshotter.v1.zfs", "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing",
-]
+const CRI: &str = "io.containerd.grpc.v1.cri";
+/// Loading a snapshotter costs time and memory, so these are off unless they are chosen.
+const RARE_SNAPSHOTTERS: [&str; 4] = ["aufs", "btrfs", "devmapper", "zfs"];
+/// Coracle finds its containerd by these.
+const FIXED: [&[&str]; 4] = [&["root"], &["state"], &["grpc", "address"], &["imports"]];
 
-[debug]
-  level = "warn"
+/// The whole configuration, with the user's drop-ins. It has version 2 of the format, which containerd 1.4 to 2.x can
+/// read. containerd's own `imports` would not do: before 2.0 they replace a plugin's whole section.
+pub fn config_toml(options: &Options, runc: &Path, machine: &Machine) -> Result<String, Error> {
+    let mut all = generated(options, runc, machine);
+    for (file, drop_in) in drop_ins(options.drop_in_dir.as_deref())? {
+        let wrong = |why: String| Err(Error::DropIn { file, why });
+        if drop_in.get("version").is_some_and(|version| version.as_integer() != Some(2)) {
+            return wrong("only version 2 of containerd's format is supported; containerd 2 reads it too".to_owned());
+        }
+        if let Some(path) = FIXED.iter().find(|path| at(&drop_in, path).is_some()) {
+            return wrong(format!("{} cannot be set", path.join(".")));
+        }
+        merge(&mut all, drop_in);
+    }
+    let chosen = |key| at(&all, &["plugins", CRI, "containerd", key]).and_then(Value::as_str).unwrap_or_default();
+    let (runtime, snapshotter) = (chosen("default_runtime_name"), chosen("snapshotter"));
+    if at(&all, &["plugins", CRI, "containerd", "runtimes", runtime]).is_none() {
+        return Err(Error::UnknownRuntime(runtime.to_owned()));
+    }
+    let is_built_in = ["overlayfs", "native"].iter().chain(&RARE_SNAPSHOTTERS).any(|name| *name == snapshotter);
+    if !is_built_in && at(&all, &["proxy_plugins", snapshotter]).is_none() {
+        return Err(Error::UnknownSnapshotter(snapshotter.to_owned()));
+    }
+    let unused = RARE_SNAPSHOTTERS.iter().filter(|name| **name != snapshotter);
+    let unused = unused.map(|name| format!("io.containerd.snapshotter.v1.{name}"));
+    let tracing = ["io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing"].map(str::to_owned);
+    let disabled: Vec<String> = unused.chain(tracing).collect();
+    all.entry("disabled_plugins").or_insert(disabled.into());
+    // A change of the proxies needs a restart of containerd, like a change of this text.
+    let proxies = Sha256::digest(format!("{:?}", options.proxies.variables()));
+    Ok(format!("# Generated; changes are overwritten. Use --containerd-config-dir.\n# Proxies: {proxies:x}\n{all}"))
+}
 
-[grpc]
-  address = {socket}
-  max_recv_message_size = 16777216
-  max_send_message_size = 16777216
+fn generated(options: &Options, runc: &Path, machine: &Machine) -> Table {
+    let text = |path: &Path| path.display().to_string();
+    let runtime = |kind: &str, program: &Path| match kind {
+        RUNC_SHIM => {
+            json!({"runtime_type": kind, "options": {"BinaryName": text(program), "SystemdCgroup": machine.systemd_cgroups}})
+        }
+        _ => json!({"runtime_type": kind}),
+    };
+    let others = options.runtimes.iter().map(|handler| (handler.name, runtime(handler.kind, &handler.program)));
+    let runtimes: BTreeMap<_, _> = others.chain([("runc", runtime(RUNC_SHIM, runc))]).collect();
+    let logins = options.registries.configs.iter().filter_map(|(host, config)| Some((host, config.auth.as_ref()?)));
+    let logins: BTreeMap<_, _> = logins.map(|(host, login)| (host, json!({"auth": login}))).collect();
+    let mut registry = json!({"config_path": text(&options.registry_config_dir)});
+    if !logins.is_empty() {
+        registry["configs"] = json!(logins);
+    }
+    let cri = json!({
+        "sandbox_image": options.pause_image.as_deref().unwrap_or(crate::pause::IMAGE),
+        "restrict_oom_score_adj": !machine.may_lower_oom_score,
+        "disable_apparmor": !machine.apparmor,
+        "enable_selinux": options.selinux,
+        "enable_unprivileged_ports": true,
+        "enable_unprivileged_icmp": true,
+        "enable_cdi": true,
+        "stream_server_address": "127.0.0.1",
+        "stream_server_port": "0",
+        "containerd": {
+            "snapshotter": options.snapshotter.as_deref().unwrap_or(if machine.overlayfs { "overlayfs" } else { "native" }),
+            "default_runtime_name": options.default_runtime.as_deref().unwrap_or("runc"),
+            // Snapshotters that load layers lazily need these annotations.
+            "disable_snapshot_annotations": !matches!(options.snapshotter.as_deref(), Some("stargz" | "nydus" | "soci")),
+            "runtimes": runtimes,
+        },
+        "cni": {"bin_dir": text(&options.cni_bin_dir), "conf_dir": text(&options.cni_conf_dir)},
+        "registry": registry,
+    });
+    let all = json!({
+        "version": 2,
+        "root": text(&options.root),
+        "state": text(&options.state),
+        "debug": {"level": "warn"},
+        "grpc": {"address": text(&options.socket()), "max_recv_message_size": 16 << 20, "max_send_message_size": 16 << 20},
+        "ttrpc": {"address": text(&options.state.join("containerd.sock.ttrpc"))},
+        "plugins": {"io.containerd.internal.v1.opt": {"path": text(&options.root.join("opt"))}, CRI: cri},
+    });
+    // TOML has all of these values.
+    Table::deserialize(all).unwrap_or_default()
+}
 
-[ttrpc]
-  address = {ttrpc}
+/// The `*.toml` files of a folder, by name.
+fn drop_ins(folder: Option<&Path>) -> Result<Vec<(PathBuf, Table)>, Error> {
+    let entries = folder.and_then(|folder| fs::read_dir(folder).ok()).into_iter().flatten().flatten();
+    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|ending| ending == "toml"));
+    files.sort();
+    let read = |file: &Path| {
+        let text =
+            fs::File::open(file).map_err(Into::into).and_then(read_settings).map_err(|error| error.to_string())?;
+        // The error's own text quotes the line, which may have a password.
+        text.parse().map_err(|error: toml::de::Error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            format!("line {}: {}", before.matches('\n').count() + 1, error.message())
+        })
+    };
+    let table = |file: PathBuf| match read(&file) {
+        Ok(table) => Ok((file, table)),
+        Err(why) => Err(Error::DropIn { file, why }),
+    };
+    files.into_iter().map(table).collect()
+}
 
-[plugins."io.containerd.internal.v1.opt"]
-  path = {opt}
+fn at<'a>(table: &'a Table, path: &[&str]) -> Option<&'a Value> {
+    let (first, rest) = path.split_first()?;
+    rest.iter().try_fold(table.get(*first)?, |value, key| value.get(key))
+}
 
-[plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "{pause}"
-  restrict_oom_score_adj = {restrict}
-  disable_apparmor = {no_apparmor}
-  enable_unprivileged_ports = true
-  enable_unprivileged_icmp = true
-  enable_cdi = true
-  netns_mounts_under_state_dir = true
-  stream_server_address = "127.0.0.1"
-  stream_server_port = "0"
-  [plugins."io.containerd.grpc.v1.cri".containerd]
-    snapshotter = "{snapshotter}"
-    default_runtime_name = "runc"
-    disable_snapshot_annotations = true
-    [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
-      runtime_type = "io.containerd.runc.v2"
-      [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-        BinaryName = {runc}
-        SystemdCgroup = {systemd}
-  [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = {cni_bin}
-    conf_dir = {cni_conf}
-  [plugins."io.containerd.grpc.v1.cri".registry]
-    config_path = {registry}
-"#,
-        root = quote(&options.root),
-        state = quote(&options.state),
-        socket = quote(&options.socket()),
-        ttrpc = quote(&options.state.join("containerd.sock.ttrpc")),
-        opt = quote(&options.root.join("opt")),
-        pause = crate::pause::IMAGE,
-        restrict = !machine.may_lower_oom_score,
-        no_apparmor = !machine.apparmor,
-        runc = quote(runc),
-        systemd = machine.systemd_cgroups,
-        cni_bin = quote(&options.cni_bin_dir),
-        cni_conf = quote(&options.cni_conf_dir),
-        registry = quote(&options.registry_config_dir),
-    )
+fn merge(table: &mut Table, changes: Table) {
+    for (key, change) in changes {
+        match (table.get_mut(&key), change) {
+            (Some(Value::Table(inner)), Value::Table(changes)) => merge(inner, changes),
+            (_, value) => drop(table.insert(key, value)),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -131,7 +194,8 @@ mod tests {
     #[test]
     fn the_machine_shows_in_the_configuration() {
         let machine = Machine { may_lower_oom_score: false, systemd_cgroups: true, overlayfs: false, apparmor: false };
-        let text = config_toml(&Options::below(Path::new("/data")), Path::new("/usr/sbin/runc"), &machine);
+        let text =
+            config_toml(&Options::below(Path::new("/data")), Path::new("/usr/sbin/runc"), &machine).expect("good");
         for line in [
             "restrict_oom_score_adj = true",
             "SystemdCgroup = true",
@@ -140,6 +204,34 @@ mod tests {
             "conf_dir = \"/data/agent/cni/net.d\"",
         ] {
             assert!(text.contains(line), "{line}\n{text}");
+        }
+    }
+
+    #[test]
+    fn drop_ins_add_to_sections_and_wrong_ones_are_named() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let machine = Machine { may_lower_oom_score: true, systemd_cgroups: false, overlayfs: true, apparmor: false };
+        let (drop_in_dir, default_runtime) = (Some(folder.path().to_owned()), Some("kata".to_owned()));
+        let options = Options { drop_in_dir, default_runtime, ..Options::below(Path::new("/data")) };
+        let with = |text: &str| {
+            fs::write(folder.path().join("10.toml"), text).expect("written");
+            config_toml(&options, Path::new("/runc"), &machine).map_err(|error| error.to_string())
+        };
+        let kata = format!(
+            "version = 2\r\n[plugins.'{CRI}'.containerd.runtimes.kata]\r\nruntime_type = 'io.containerd.kata.v2'"
+        );
+        let all: Table = with(&kata).expect("good").parse().expect("TOML");
+        let runtimes =
+            at(&all, &["plugins", CRI, "containerd", "runtimes"]).and_then(Value::as_table).expect("a table");
+        assert_eq!(runtimes.keys().collect::<Vec<_>>(), ["runc", "kata"]);
+        for (text, cause) in [
+            ("", "--default-runtime kata"),
+            ("version = 3", "only version 2"),
+            ("root = '/x'", "root cannot"),
+            ("\nkey = hunter2", "line 2"),
+        ] {
+            let message = with(text).expect_err("refused");
+            assert!(message.contains(cause) && !message.contains("hunter2"), "{message}");
         }
     }
 }

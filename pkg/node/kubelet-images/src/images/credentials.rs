@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Secret;
 use super::records::Credential;
 
 /// The registry of an image.
-fn registry(image: &str) -> &str {
+pub fn registry(image: &str) -> &str {
     match image.split_once('/') {
         Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
         _ => "docker.io",
@@ -35,7 +35,7 @@ pub fn credentials(image: &str, secrets: &[Arc<Secret>]) -> Vec<Credential> {
     found.into_iter().map(|(_, auth)| auth).collect()
 }
 
-fn matches_registry(server: &str, image: &str) -> bool {
+pub fn matches_registry(server: &str, image: &str) -> bool {
     let server = server.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
     let server = server.trim_end_matches("/v1").trim_end_matches("/v2");
     let (host, path) = server.split_once('/').unwrap_or((server, ""));
@@ -46,12 +46,13 @@ fn matches_registry(server: &str, image: &str) -> bool {
     same_host && rest.starts_with(path)
 }
 
-/// `*.example.com` matches exactly one more label.
+/// A star stands for any part of one label: `*.dkr.ecr.*.amazonaws.com`.
 fn wildcard(pattern: &str, host: &str) -> bool {
-    match (pattern.strip_prefix("*."), host.split_once('.')) {
-        (Some(suffix), Some((_, rest))) => suffix == rest,
-        _ => false,
-    }
+    let matches = |(pattern, label): (&str, &str)| match pattern.split_once('*') {
+        Some((start, end)) => !label.contains(':') && label.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => pattern == label,
+    };
+    pattern.split('.').count() == host.split('.').count() && pattern.split('.').zip(host.split('.')).all(matches)
 }
 
 fn auth_config(entry: &serde_json::Value) -> v1::AuthConfig {

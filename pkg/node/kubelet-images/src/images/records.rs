@@ -9,23 +9,31 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::peers::stored_name;
+
 /// The number of proofs that are kept for an image. Pods with others ask the registry again.
 const PROOFS_MAX: usize = 200;
+
+const LOGIN: &str = "login:";
 
 /// A login for a registry.
 #[derive(Clone, Debug)]
 pub struct Credential {
     pub auth: v1::AuthConfig,
-    /// The UID of its Secret.
+    /// The UID of its Secret; empty for a login of the node, which is there for all of its pods.
     pub secret: String,
 }
 
 impl Credential {
     /// A Secret whose password was rotated stays a proof, and so does a copy of the password in another Secret.
     fn proofs(&self) -> [String; 2] {
+        [format!("secret:{}", self.secret), self.login_proof()]
+    }
+
+    /// The only proof that other nodes accept: the UID of a Secret is no secret.
+    pub fn login_proof(&self) -> String {
         let v1::AuthConfig { username, password, identity_token, registry_token, .. } = &self.auth;
-        let hash = Sha256::digest(format!("{username}\0{password}\0{identity_token}\0{registry_token}"));
-        [format!("secret:{}", self.secret), format!("login:{hash:x}")]
+        format!("{LOGIN}{:x}", Sha256::digest(format!("{username}\0{password}\0{identity_token}\0{registry_token}")))
     }
 }
 
@@ -71,8 +79,22 @@ impl Records {
     /// Whether a pod with these credentials may use a present image without asking the registry.
     pub fn allow(&self, name: &str, id: &str, credentials: &[Credential]) -> bool {
         let saved = self.saved.lock();
-        let Some(record) = saved.pulled.get(id) else { return !saved.is_incomplete && !saved.begun.contains(name) };
+        let Some(record) = saved.pulled.get(id) else {
+            let is_begun = saved.begun.iter().any(|begun| stored_name(begun) == stored_name(name));
+            return !saved.is_incomplete && !is_begun;
+        };
         record.is_public || credentials.iter().flat_map(Credential::proofs).any(|proof| record.proofs.contains(&proof))
+    }
+
+    /// Whether another node may fetch an image: `Some(None)` if it is open to all, or else with the proof that counts.
+    pub fn allow_peer(&self, name: &str, id: &str, proofs: &str) -> Option<Option<String>> {
+        if self.allow(name, id, &[]) {
+            return Some(None);
+        }
+        let saved = self.saved.lock();
+        let is_known =
+            |proof: &&str| saved.pulled.get(id).is_some_and(|record| record.proofs.iter().any(|one| one == proof));
+        proofs.split(',').filter(|proof| proof.starts_with(LOGIN)).find(is_known).map(|proof| Some(proof.to_owned()))
     }
 
     /// Notes a pull with credentials before it begins.
@@ -93,6 +115,7 @@ impl Records {
 
     /// Notes the credential that pulled an image, or none.
     pub fn pulled(&self, name: &str, id: &str, credential: Option<&Credential>) {
+        let credential = credential.filter(|credential| !credential.secret.is_empty());
         let mut saved = self.saved.lock();
         saved.begun.remove(name);
         let record = saved.pulled.entry(id.to_owned()).or_default();
@@ -143,6 +166,9 @@ mod tests {
         assert!(
             records.allow("app", "id", &[login("s", "rotated")]) && records.allow("app", "id", &[login("t", "right")])
         );
+        let (right, wrong) = (login("t", "right").login_proof(), login("s", "wrong").login_proof());
+        assert_eq!(records.allow_peer("app", "id", &format!("{wrong},{right}")), Some(Some(right)));
+        assert_eq!(records.allow_peer("app", "id", &format!("secret:s,{wrong}")), None);
         records.pulled("app", "id", None);
         assert!(records.allow("app", "id", &[]), "the registry needs no login");
     }

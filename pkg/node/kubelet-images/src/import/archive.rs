@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Component, Path};
 
+use cri::bytes_source::Source;
 use cri::containerd::Descriptor;
-use cri::containerd::bytes_source::Source;
 
 use super::{Error, Part, docker, io_error, oci, open_plain};
 
@@ -96,7 +96,7 @@ impl Archive {
     pub fn source(&self, name: &str) -> Result<Source, Error> {
         let (offset, size) = self.place(name)?;
         let file = self.file.try_clone().map_err(io_error("opening the archive"))?;
-        Ok(Source::File { file, offset, size })
+        Ok(Source::file(file, offset, size))
     }
 
     /// The digest of a file, and whether it is compressed with gzip.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use cri::bytes_source::Source;
 use cri::containerd::Descriptor;
-use cri::containerd::bytes_source::Source;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -36,7 +36,7 @@ fn read_one(archive: &Archive, entry: &Entry, contents: &mut Contents) -> Result
     let config = archive.document(&entry.config)?;
     let config_digest = digest(&config);
     let config_size = config.len();
-    contents.parts.push(leaf(&config_digest, Source::Memory(config)));
+    contents.parts.push(leaf(&config_digest, Source::memory(config)));
     let (mut layers, mut digests) = (Vec::new(), Vec::new());
     for path in &entry.layers {
         let (digest, gzip) = archive.hash(path)?;
@@ -62,7 +62,7 @@ fn read_one(archive: &Archive, entry: &Entry, contents: &mut Contents) -> Result
     };
     contents.parts.push(Part {
         digest: target.digest.clone(),
-        source: Source::Memory(manifest),
+        source: Source::memory(manifest),
         references: oci::manifest_references(&config_digest, &digests),
     });
     let tags = entry.repo_tags.iter().flatten();

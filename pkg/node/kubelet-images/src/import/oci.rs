@@ -34,7 +34,7 @@ fn parse(data: &[u8]) -> Result<Value, Error> {
     serde_json::from_slice(data).map_err(|e| Error::Format(e.to_string()))
 }
 
-fn list<'a>(document: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
+pub fn list<'a>(document: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
     document.get(field).and_then(Value::as_array).into_iter().flatten()
 }
 
@@ -57,7 +57,7 @@ fn docker_tags(archive: &Archive) -> Vec<String> {
     entries.iter().flat_map(|e| list(e, "RepoTags")).filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn descriptor(entry: &Value) -> Result<Descriptor, Error> {
+pub fn descriptor(entry: &Value) -> Result<Descriptor, Error> {
     let digest = text(entry, "digest");
     if !digest.starts_with("sha256:") {
         return Err(Error::Format(format!("digest {digest:?} is not supported")));

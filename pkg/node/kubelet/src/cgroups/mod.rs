@@ -104,10 +104,43 @@ impl Cgroups {
         }
     }
 
-    /// Creates the top-level groups. All pods together are weighted by the node's CPUs against the rest of the machine.
-    pub async fn setup(&self, node_cpu_milli: i64) -> io::Result<()> {
-        let shares = Limits { cpu_shares: Some(resources::cpu_shares(node_cpu_milli)), ..Limits::default() };
-        self.make(self.class_group(QosClass::Guaranteed), shares).await?;
+    /// Sets the limits of all pods together.
+    pub async fn limit_pods(&self, limits: Limits) -> io::Result<()> {
+        self.make(self.class_group(QosClass::Guaranteed), limits).await
+    }
+
+    /// Whether a group exists, given by its path: `/system.slice`.
+    pub fn exists(&self, group: &str) -> bool {
+        self.paths(group).iter().any(|path| path.is_dir())
+    }
+
+    /// Sets the limits of a group that somebody else has made.
+    pub async fn limit_existing(&self, group: &str, limits: Limits) -> io::Result<()> {
+        if !self.exists(group) {
+            return Err(io::Error::other(format!("the cgroup {group} does not exist")));
+        }
+        let unit = group.rsplit('/').next().filter(|name| name.ends_with(".slice") || name.ends_with(".service"));
+        match unit.filter(|_| self.systemd.is_some()) {
+            Some(unit) => self.make(unit.to_owned(), limits).await,
+            None => self.make_files(group, &limits),
+        }
+    }
+
+    /// The memory of all pods that the kernel cannot simply take back.
+    pub fn working_set_of_pods(&self) -> Option<u64> {
+        let group = self.class_group(QosClass::Guaranteed);
+        let (root, usage, inactive) = match self.version {
+            Version::V1 => (self.root.join("memory"), "memory.usage_in_bytes", "total_inactive_file "),
+            Version::V2 => (self.root.clone(), "memory.current", "inactive_file "),
+        };
+        let read = |file: &str| fs::read_to_string(root.join(group.trim_start_matches('/')).join(file)).ok();
+        let inactive: u64 = read("memory.stat")?.lines().find_map(|line| line.strip_prefix(inactive)?.parse().ok())?;
+        Some(read(usage)?.trim().parse::<u64>().ok()?.saturating_sub(inactive))
+    }
+
+    /// Creates the top-level groups.
+    pub async fn setup(&self) -> io::Result<()> {
+        self.limit_pods(Limits::default()).await?;
         // Pods that are already running have a weight, which stays until the next sum is set.
         self.make(self.class_group(QosClass::Burstable), Limits::default()).await?;
         let least = Limits { cpu_shares: Some(resources::cpu_shares(0)), ..Limits::default() };

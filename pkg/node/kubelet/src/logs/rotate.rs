@@ -11,9 +11,21 @@ use component_base::clock::until_beat;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::Pod;
 
-/// Upstream's defaults of `containerLogMaxSize` and `containerLogMaxFiles`.
-const SIZE_MAX: u64 = 10 << 20;
-const FILES_MAX: usize = 5;
+/// How much of its log a container keeps.
+#[derive(Clone, Copy, Debug)]
+pub struct LogLimits {
+    /// The size at which a file is rotated.
+    pub file_bytes: u64,
+    /// The number of files, with the current one.
+    pub files: usize,
+}
+
+impl Default for LogLimits {
+    fn default() -> Self {
+        Self { file_bytes: 10 << 20, files: 5 }
+    }
+}
+
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The longer interval while no log is growing fast.
 const INTERVAL_IDLE: Duration = Duration::from_secs(60);
@@ -27,12 +39,12 @@ enum RotateError {
 }
 
 /// Rotates periodically until dropped. `pods` returns the node's pods.
-pub async fn run(runtime: Arc<dyn RuntimeService>, pods: impl Fn() -> Vec<Arc<Pod>>) {
+pub async fn run(runtime: Arc<dyn RuntimeService>, limits: LogLimits, pods: impl Fn() -> Vec<Arc<Pod>>) {
     let mut wait = INTERVAL;
     loop {
         tokio::time::sleep(until_beat(wait)).await;
-        wait = match rotate_all(&*runtime, &pods()).await {
-            Ok(largest) if largest < SIZE_MAX / 2 => INTERVAL_IDLE,
+        wait = match rotate_all(&*runtime, limits, &pods()).await {
+            Ok(largest) if largest < limits.file_bytes / 2 => INTERVAL_IDLE,
             Ok(_) => INTERVAL,
             Err(error) => {
                 tracing::debug!(%error, "cannot rotate logs");
@@ -44,7 +56,7 @@ pub async fn run(runtime: Arc<dyn RuntimeService>, pods: impl Fn() -> Vec<Arc<Po
 
 /// Returns the size of the largest log. Looks at the folders of existing pods, and asks the runtime only if a log is
 /// due.
-async fn rotate_all(runtime: &dyn RuntimeService, pods: &[Arc<Pod>]) -> Result<u64, RotateError> {
+async fn rotate_all(runtime: &dyn RuntimeService, limits: LogLimits, pods: &[Arc<Pod>]) -> Result<u64, RotateError> {
     let mut largest = 0;
     let mut due: Vec<PathBuf> = Vec::new();
     for pod in pods {
@@ -54,7 +66,7 @@ async fn rotate_all(runtime: &dyn RuntimeService, pods: &[Arc<Pod>]) -> Result<u
             let path = container.path().join(format!("{attempt}.log"));
             let size = fs::metadata(&path).map(|m| m.len()).unwrap_or(0);
             largest = largest.max(size);
-            if size > SIZE_MAX {
+            if size > limits.file_bytes {
                 due.push(path);
             }
         }
@@ -76,7 +88,7 @@ async fn rotate_all(runtime: &dyn RuntimeService, pods: &[Arc<Pod>]) -> Result<u
                 fs::rename(&moved, &path).map_err(failed)?;
                 return Err(error.into());
             }
-            prune(&path).map_err(failed)?;
+            prune(&path, limits.files).map_err(failed)?;
         }
     }
     Ok(largest)
@@ -104,9 +116,9 @@ pub fn parts(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Compresses all parts except the newest, which may still be read, and removes the oldest above the limit.
-fn prune(path: &Path) -> io::Result<()> {
+fn prune(path: &Path, files: usize) -> io::Result<()> {
     let mut all = parts(path);
-    while all.len() > FILES_MAX - 1 {
+    while all.len() >= files.max(1) {
         fs::remove_file(all.remove(0))?;
     }
     for part in all.iter().rev().skip(1).filter(|p| p.extension().is_none_or(|e| e != "gz")) {
@@ -133,7 +145,7 @@ mod tests {
             fs::write(folder.path().join(format!("0.log.2026010{at}-000000")), "x").expect("written");
         }
         fs::write(&log, "").expect("written");
-        prune(&log).expect("pruned");
+        prune(&log, 5).expect("pruned");
         let names: Vec<String> =
             parts(&log).iter().map(|p| p.file_name().expect("a name").to_string_lossy().into_owned()).collect();
         assert_eq!(

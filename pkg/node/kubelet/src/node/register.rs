@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::tree::typed;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use kubelet_base::failures::in_time;
 use kubelet_base::warn_once;
+use kubelet_images::containerd::runtimes::LABEL_PREFIX;
 use serde_json::{Value, json};
 
 use super::status;
@@ -42,8 +43,8 @@ async fn register(client: &client::Client, kubelet: &Arc<Kubelet>) -> Result<(),
     let node = json!({
         "apiVersion": "v1",
         "kind": "Node",
-        "metadata": {"name": config.node_name, "labels": labels(config)},
-        "spec": {"taints": config.node_taints},
+        "metadata": {"name": config.node_name, "labels": labels(config), "annotations": annotations(config)},
+        "spec": {"taints": taints(config), "providerID": config.cloud.provider_id},
         "status": status,
     });
     let typed: Node = typed(&node).map_err(kube::Error::SerdeError)?;
@@ -58,12 +59,43 @@ async fn register(client: &client::Client, kubelet: &Arc<Kubelet>) -> Result<(),
 async fn update(nodes: &Api<Node>, config: &Config) -> Result<(), kube::Error> {
     let existing = nodes.get(&config.node_name).await?;
     let present = existing.metadata.labels.unwrap_or_default();
-    let missing: BTreeMap<_, _> = labels(config).into_iter().filter(|(k, v)| present.get(k) != Some(v)).collect();
-    if missing.is_empty() {
+    let wanted = labels(config);
+    let removed = present.keys().filter(|key| key.starts_with(LABEL_PREFIX) && !wanted.contains_key(*key));
+    let mut labels: BTreeMap<_, _> = removed.map(|key| (key, None)).collect();
+    labels.extend(
+        wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)).map(|(key, value)| (key, Some(value))),
+    );
+    let mut annotations = annotations(config);
+    annotations
+        .retain(|key, value| existing.metadata.annotations.as_ref().and_then(|all| all.get(*key)) != Some(value));
+    let has_id = existing.spec.is_some_and(|spec| spec.provider_id.is_some());
+    let provider_id = config.cloud.provider_id.as_ref().filter(|_| !has_id);
+    if labels.is_empty() && annotations.is_empty() && provider_id.is_none() {
         return Ok(());
     }
-    let patch: Value = json!({"metadata": {"labels": missing}});
+    let mut patch: Value = json!({"metadata": {"labels": labels, "annotations": annotations}});
+    if let Some(id) = provider_id {
+        patch["spec"] = json!({"providerID": id});
+    }
     nodes.patch(&config.node_name, &PatchParams::default(), &Patch::Merge(&patch)).await.map(drop)
+}
+
+/// Only pods that tolerate it run on a node before its cloud's controller has initialised it.
+fn taints(config: &Config) -> Vec<Taint> {
+    let uninitialized = Taint {
+        key: "node.cloudprovider.kubernetes.io/uninitialized".to_owned(),
+        value: Some("true".to_owned()),
+        effect: "NoSchedule".to_owned(),
+        time_added: None,
+    };
+    let is_missing = config.cloud.is_external && config.node_taints.iter().all(|taint| taint.key != uninitialized.key);
+    config.node_taints.iter().cloned().chain(is_missing.then_some(uninitialized)).collect()
+}
+
+fn annotations(config: &Config) -> BTreeMap<&'static str, String> {
+    let addresses: Vec<String> = config.node_ips.iter().map(ToString::to_string).collect();
+    let is_told = config.cloud.is_external && config.cloud.has_chosen_addresses;
+    is_told.then(|| ("alpha.kubernetes.io/provided-node-ip", addresses.join(","))).into_iter().collect()
 }
 
 /// Whether a node may set this label itself. In Kubernetes' own namespace the server allows only a few, so that a node

@@ -92,7 +92,9 @@ impl Reporter {
             self.resources = Advertised::of(&node);
             self.known.conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
         }
-        let status = compute(&self.kubelet, &self.known).await;
+        let mut status = compute(&self.kubelet, &self.known).await;
+        // The addresses of the registration stay until the cloud's controller replaces them.
+        status.addresses.take_if(|_| config.cloud.is_external);
         let computed = own_part(Some(&status));
         self.written
             .take_if(|last| last.computed != computed || last.at.elapsed() >= config.timings.node_status_report);

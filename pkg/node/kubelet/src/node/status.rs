@@ -35,6 +35,7 @@ pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
         .iter()
         .map(|ip| api::NodeAddress { type_: "InternalIP".to_owned(), address: ip.to_string() })
         .collect();
+    addresses.extend(config.other_addresses.iter().cloned());
     addresses.push(api::NodeAddress { type_: "Hostname".to_owned(), address: config.node_name.clone() });
     let git_version = component_base::version::git_version();
     let runtime = kubelet.runtime.status().await;
@@ -42,9 +43,7 @@ pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
     api::NodeStatus {
         addresses: Some(addresses),
         capacity: Some(quantities(machine.capacity(), kubelet, |(name, all, _)| (name, all))),
-        allocatable: Some(quantities(machine.allocatable(config.reserved), kubelet, |(name, _, healthy)| {
-            (name, healthy)
-        })),
+        allocatable: Some(quantities(config.allocatable(machine), kubelet, |(name, _, healthy)| (name, healthy))),
         conditions: Some(conditions(kubelet, known, runtime).await),
         daemon_endpoints: config.server.as_ref().map(|server| api::NodeDaemonEndpoints {
             kubelet_endpoint: Some(api::DaemonEndpoint { port: i32::from(server.port) }),
@@ -63,6 +62,7 @@ pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
             operating_system: "linux".to_owned(),
             os_image: machine.os_image.clone(),
             system_uuid: machine.system_uuid.clone(),
+            swap: (machine.swap > 0).then_some(api::NodeSwapStatus { capacity: Some(machine.swap) }),
             ..api::NodeSystemInfo::default()
         }),
         runtime_handlers,
@@ -83,7 +83,7 @@ fn quantities(
     } else {
         format!("{}m", amount.cpu_milli)
     };
-    let kib = |bytes: i64| format!("{}Ki", bytes / 1024);
+    let kib = |bytes: i64| if bytes % 1024 == 0 { format!("{}Ki", bytes / 1024) } else { bytes.to_string() };
     let mut all = vec![
         ("cpu".to_owned(), cpu),
         ("memory".to_owned(), kib(amount.memory)),
@@ -135,8 +135,8 @@ async fn conditions(
     known: &Known,
     runtime: Result<v1::StatusResponse, cri::Error>,
 ) -> Vec<api::NodeCondition> {
-    let shortages = eviction::shortages(kubelet).await;
-    let short_of = |condition: &str| shortages.iter().any(|shortage| shortage.signal.condition() == condition);
+    let verdict = eviction::measure(kubelet).await;
+    let short_of = |condition: &str| verdict.conditions.contains(&condition);
     let pressure = |kind, on, name: &'static str, bad: &'static str, good: &str, text: &str| -> Verdict {
         if on { (kind, true, bad, format!("kubelet has {text}")) } else { (kind, false, name, good.to_owned()) }
     };

@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::expansion::expand;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::resources;
 use kubelet_devices::devices::Grant;
 
 use super::{sandbox, security};
@@ -28,7 +27,9 @@ pub struct Ingredients<'a> {
     pub target_id: String,
     /// The host file for the termination message.
     pub termination_log: Option<String>,
-    pub node_memory: i64,
+    pub resources: v1::LinuxContainerResources,
+    /// A container without a seccomp profile gets the default of the runtime.
+    pub seccomp_default: bool,
     /// The user namespace of the pod.
     pub users: &'a v1::UserNamespace,
 }
@@ -60,6 +61,10 @@ pub fn container_config(what: Ingredients<'_>) -> v1::ContainerConfig {
     for mount in &mut mounts {
         mount.uid_mappings.clone_from(&what.users.uids);
         mount.gid_mappings.clone_from(&what.users.gids);
+    }
+    let mut security = security::container_context(pod, container, what.image, &what.target_id, what.users);
+    if what.seccomp_default {
+        security::default_seccomp(pod, container, &mut security);
     }
     let name = container.name.clone();
     let mut labels = sandbox::pod_labels(pod);
@@ -98,16 +103,7 @@ pub fn container_config(what: Ingredients<'_>) -> v1::ContainerConfig {
         stdin: container.stdin.unwrap_or(false),
         stdin_once: container.stdin_once.unwrap_or(false),
         tty: container.tty.unwrap_or(false),
-        linux: Some(v1::LinuxContainerConfig {
-            resources: Some(resources::linux_resources(pod, container, what.node_memory)),
-            security_context: Some(security::container_context(
-                pod,
-                container,
-                what.image,
-                &what.target_id,
-                what.users,
-            )),
-        }),
+        linux: Some(v1::LinuxContainerConfig { resources: Some(what.resources), security_context: Some(security) }),
     }
 }
 
@@ -174,7 +170,8 @@ mod tests {
             grant: Grant::default(),
             target_id: String::new(),
             termination_log: None,
-            node_memory: 1,
+            resources: v1::LinuxContainerResources::default(),
+            seccomp_default: false,
             users: &crate::userns::of_node(),
         });
         assert_eq!((config.command, config.args), (vec!["1".into(), "$(X)".into()], vec!["$(Y)".to_owned()]));

@@ -183,6 +183,16 @@ fn selinux(options: &SELinuxOptions) -> v1::SeLinuxOption {
     }
 }
 
+/// Gives a container that names no seccomp profile the default of the runtime, unless it is privileged.
+pub fn default_seccomp(pod: &Pod, container: &Container, context: &mut v1::LinuxContainerSecurityContext) {
+    let own = container.security_context.as_ref().and_then(|own| own.seccomp_profile.as_ref());
+    let shared = pod.pod_spec().security_context.as_ref().and_then(|shared| shared.seccomp_profile.as_ref());
+    if own.or(shared).is_none() {
+        let default = SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None };
+        context.seccomp = Some(seccomp_profile(Some(&default), context.privileged));
+    }
+}
+
 /// The folder of localhost profiles.
 const SECCOMP_ROOT: &str = "/var/lib/kubelet/seccomp";
 

@@ -4,7 +4,9 @@
 mod auth;
 mod cadvisor;
 mod channels;
+mod configz;
 mod connect;
+mod images;
 mod local_volumes;
 mod logs;
 mod node_logs;
@@ -138,6 +140,9 @@ async fn serve(
 
 /// Authenticates, authorizes and routes one request.
 async fn handle(context: Arc<Context>, peer: Option<auth::User>, request: Request<Incoming>) -> Answer {
+    if request.uri().path() == kubelet_images::peers::PATH {
+        return images::serve(&context.kubelet, peer, request).await;
+    }
     let user = match context.auth.authenticate(peer, &request).await {
         Some(user) => user,
         None => return text(StatusCode::UNAUTHORIZED, "Unauthorized"),
@@ -160,6 +165,7 @@ async fn route(context: Arc<Context>, request: Request<Incoming>) -> Answer {
         ["healthz"] if get => text(StatusCode::OK, "ok"),
         ["healthz", "ping" | "log" | "syncloop"] if get => text(StatusCode::OK, "ok"),
         ["logs", ref path @ ..] if get => node_logs::serve(node_logs::FOLDER.as_ref(), path, &query),
+        ["configz"] if get => json(&configz::render(&context.kubelet.config)),
         ["pods"] if get => pods(&context),
         ["runningpods"] if get => running_pods::serve(&*context.kubelet.runtime).await,
         ["metrics"] if get => {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::time::Instant;
 
 use cri::v1;
 use jiff::Timestamp;
@@ -16,10 +17,17 @@ use serde_json::{Value, json};
 use crate::kubelet::Kubelet;
 
 /// Remembers CPU counters, to compute the current usage.
-#[derive(Default)]
 pub struct Stats {
     /// Container id → (time in ns, CPU ns).
     before: Mutex<HashMap<String, (i64, u64)>>,
+    /// The same for the whole node.
+    node_before: Mutex<(Instant, u64)>,
+}
+
+impl Default for Stats {
+    fn default() -> Self {
+        Self { before: Mutex::default(), node_before: Mutex::new((Instant::now(), node().cpu_total)) }
+    }
 }
 
 pub(super) struct Sample {
@@ -123,12 +131,8 @@ impl Stats {
         }
         let disk = kubelet_base::machine::file_system(&kubelet.config.root_dir);
         let fs = disk.map(|disk| disk_summary(&disk, &time));
-        let cpu_now = {
-            let at = i64::try_from(now.as_nanosecond()).unwrap_or(i64::MAX);
-            let mut before = self.before.lock();
-            let earlier = before.insert("node".to_owned(), (at, node.cpu_total));
-            earlier.and_then(|(then, total)| rate(total, node.cpu_total, at - then))
-        };
+        let (then, earlier) = std::mem::replace(&mut *self.node_before.lock(), (Instant::now(), node.cpu_total));
+        let cpu_now = rate(earlier, node.cpu_total, i64::try_from(then.elapsed().as_nanos()).unwrap_or(i64::MAX));
         json!({
             "node": {
                 "nodeName": kubelet.config.node_name,

@@ -8,7 +8,9 @@ use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
 
 use super::Worker;
-use crate::resize::Change;
+use crate::resize::{Change, Pending};
+
+const OWN_CPUS: &str = "Resize is infeasible for Guaranteed Pods alongside CPU Manager policy \"static\"";
 
 /// The reason why accepted resources are not in force. Users see the messages, which are upstream's.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +31,10 @@ impl Worker {
         let kubelet = self.kubelet.clone();
         kubelet.allocations.enter(pod.uid(), || self.given.in_force(pod, &self.runtime));
         let is_asked = kubelet.allocations.is_asked_to_resize(pod);
-        let ask = || kubelet.allocations.resize(pod, &kubelet.active_pods(""), &kubelet.node_view()).err();
+        let ask = || match kubelet.cpu_manager.differs(pod) {
+            true => Some(Pending { reason: "Infeasible", message: OWN_CPUS.to_owned() }),
+            false => kubelet.allocations.resize(pod, &kubelet.active_pods(""), &kubelet.node_view()).err(),
+        };
         let pending = is_asked.then(ask).flatten();
         let before = std::mem::replace(&mut self.resize.pending, pending.clone());
         match pending {
@@ -99,7 +104,7 @@ impl Worker {
         for change in changes {
             let Change::InPlace { id, name } = change else { continue };
             let Some(container) = pod.find_container(name) else { continue };
-            let wanted = resources::linux_resources(pod, &container, self.kubelet.machine.memory);
+            let wanted = self.kubelet.container_resources(pod, &container);
             self.kubelet.runtime.update_container_resources(id, wanted).await?;
             self.given.set(id, pod, &container);
         }

@@ -56,6 +56,8 @@ enum ConfigError {
     #[error(transparent)]
     Claim(#[from] ClaimError),
     #[error(transparent)]
+    Cpus(#[from] crate::cpu_manager::CpuError),
+    #[error(transparent)]
     Cdi(#[from] CdiError),
     #[error(transparent)]
     Runtime(#[from] cri::Error),
@@ -107,6 +109,7 @@ impl Session<'_> {
         }
         self.event(container, Normal, "Started", &format!("Started container {}", container.name));
         self.kubelet.pleg.remember(&id, self.pod.uid());
+        self.kubelet.cpu_manager.wake();
         crate::logs::link_legacy(self.pod, &container.name, &id, restart_count);
         self.post_start(container, &id).await?;
         Ok(id)
@@ -232,6 +235,8 @@ impl Session<'_> {
         image: &v1::Image,
     ) -> Result<v1::ContainerConfig, ConfigError> {
         security::verify_non_root(self.pod, container, image)?;
+        // The pod may be older than the policy.
+        self.kubelet.cpu_manager.assign(self.pod)?;
         let host_ips = self.kubelet.host_ips();
         let facts = env::Facts {
             pod: self.pod,
@@ -267,7 +272,8 @@ impl Session<'_> {
             grant,
             target_id: self.target_id(container),
             termination_log,
-            node_memory: self.kubelet.machine.memory,
+            resources: self.kubelet.container_resources(self.pod, container),
+            seccomp_default: self.kubelet.config.containers.seccomp_default,
             users: self.users,
         }))
     }

@@ -100,11 +100,22 @@ impl Worker {
         let mut judged = if self.kubelet.is_going_down() {
             Err(admission::going_down())
         } else {
-            admission::admit(pod, &self.kubelet.active_pods(pod.uid()), &self.kubelet.node_view())
+            let sysctls = &self.kubelet.config.containers.allowed_unsafe_sysctls;
+            admission::admit(pod, &self.kubelet.active_pods(pod.uid()), &self.kubelet.node_view(), sysctls)
         };
         if judged.is_ok() && admission::wants_strict_groups(pod) {
             let runtime = self.kubelet.runtime.status().await?;
             judged = admission::check_groups(pod, &runtime);
+        }
+        let cpus = &self.kubelet.cpu_manager;
+        if judged.is_ok() && cpus.is_static() {
+            cpus.release(&*self.kubelet.runtime, || self.kubelet.unfinished_pods()).await?;
+            judged = cpus.assign(pod).map_err(|error| {
+                PodFailure::new(
+                    "UnexpectedAdmissionError",
+                    format!("Allocate failed due to {error}, which is unexpected"),
+                )
+            });
         }
         let Err(failure) = judged else { return Ok(None) };
         self.kubelet.events.pod(pod, Warning, &failure.reason, &failure.message);

@@ -204,7 +204,7 @@ async fn a_pod_with_users_of_its_own_needs_a_runtime_that_can() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pod_that_fills_the_disk_is_evicted() {
-    let bench = Bench::configured(|config| config.eviction_hard = "".parse().expect("no thresholds"));
+    let bench = Bench::configured(|config| config.eviction.hard = "".parse().expect("no thresholds"));
     let pod = json!({"metadata": {"name": "u9", "namespace": "n", "uid": "u9"}, "spec": {"containers": [
         {"name": "a", "image": "busybox:1", "resources": {"limits": {"ephemeral-storage": "1Mi"}}}]}});
     bench.kubelet.upsert(Arc::new(serde_json::from_value(pod).expect("a pod")), Source::Api);

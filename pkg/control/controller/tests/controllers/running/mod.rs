@@ -94,6 +94,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         root_ca_pem: api.pki.server_ca().cert_pem(),
         timings: Timings::default(),
         node_grace: controller::NODE_GRACE,
+        ended_pods_max: controller::ENDED_PODS_MAX,
         quota_usage,
         local_storage,
         load_balancer,

@@ -1,0 +1,50 @@
+//! Checks the keys and values of a configuration file, so that all of its problems can be reported together.
+
+use clap::builder::Resettable::Reset;
+use clap::{Arg, Command};
+
+use super::k3s;
+
+/// The commands whose flags are valid keys.
+const COMMANDS: [&str; 3] = ["server", "agent", "snapshot"];
+
+/// Says that a key is neither a flag of any command nor a setting of k3s, and suggests the most similar one.
+pub fn unknown(cli: &Command, key: &str) -> Option<String> {
+    let flags = COMMANDS.iter().filter_map(|command| cli.find_subcommand(command)).flat_map(Command::get_arguments);
+    let foreign = k3s::table::ROWS.iter().filter(|row| row.component == k3s::table::K3S).map(|row| row.name);
+    let names: Vec<&str> =
+        flags.filter_map(Arg::get_long).chain(foreign).filter(|name| !["config", "help"].contains(name)).collect();
+    if names.contains(&key) {
+        return None;
+    }
+    Some(match names.iter().min_by_key(|name| distance(name, key)).filter(|name| distance(name, key) <= 4) {
+        Some(name) => format!("unknown key {key:?}; did you mean {name:?}?"),
+        None => format!("unknown key {key:?}; `coracle server --help` and `coracle agent --help` list all keys"),
+    })
+}
+
+/// The parser's objection to one argument for this flag, whatever the other flags are.
+pub fn objection(flag: &Arg, argument: &str) -> Option<String> {
+    let alone =
+        flag.clone().required(false).global(false).env(Reset).requires(Reset).conflicts_with(Reset).group(Reset);
+    let error = Command::new("coracle").arg(alone).try_get_matches_from(["coracle", argument]).err()?.to_string();
+    let lines: Vec<&str> =
+        error.trim_start_matches("error: ").lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+    Some(lines.join(" "))
+}
+
+/// The Levenshtein distance.
+fn distance(a: &str, b: &str) -> usize {
+    let b: Vec<char> = b.chars().collect();
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, x) in a.chars().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = i + 1;
+        for (j, y) in b.iter().enumerate() {
+            let substituted = diagonal + usize::from(x != *y);
+            diagonal = row[j + 1];
+            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
+        }
+    }
+    row[b.len()]
+}

@@ -1,0 +1,154 @@
+//! Translates the settings of k3s and of Kubernetes' components into Coracle's flags, by the rules of one [`table`].
+
+mod kubelet_file;
+pub mod manual;
+pub mod table;
+
+use std::path::Path;
+
+use self::table::{K3S, KUBELET, Row, Rule};
+
+/// Shown below the help of servers and agents.
+pub const HELP: &str = "\
+Settings of k3s work too, among them --kubelet-arg, --kube-apiserver-arg, --kube-controller-manager-arg,
+--kube-scheduler-arg and --kube-proxy-arg. --kubelet-config FILE reads a KubeletConfiguration. See docs/from-k3s.md.";
+
+/// The suites that rustls offers with TLS 1.2, without `TLS_ECDHE_`. Go has two names for those with ChaCha20.
+const CIPHERS: [&str; 6] = [
+    "ECDSA_WITH_AES_128_GCM_SHA256",
+    "ECDSA_WITH_AES_256_GCM_SHA384",
+    "ECDSA_WITH_CHACHA20_POLY1305",
+    "RSA_WITH_AES_128_GCM_SHA256",
+    "RSA_WITH_AES_256_GCM_SHA384",
+    "RSA_WITH_CHACHA20_POLY1305",
+];
+
+/// A flag of Coracle that a setting stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    pub flag: &'static str,
+    pub values: Vec<String>,
+    /// The setting as the user wrote it, for messages.
+    pub source: String,
+    /// Every flag overrides a KubeletConfiguration.
+    pub is_of_file: bool,
+}
+
+/// The result of translating settings. No message has a value that may be secret.
+#[derive(Debug, Default)]
+pub struct Translation {
+    pub assignments: Vec<Assignment>,
+    /// The settings that have no meaning here, with the reasons.
+    pub notes: Vec<(String, &'static str)>,
+    pub problems: Vec<String>,
+}
+
+/// A boolean of YAML 1.1 or of Go's flags.
+pub fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" | "y" | "yes" | "on" => Some(true),
+        "0" | "f" | "false" | "n" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+impl Translation {
+    /// Adds a setting of k3s. An agent skips the arguments of components that only servers have.
+    pub fn add(&mut self, row: &Row, values: &[String], is_agent: bool) {
+        let is_elsewhere =
+            matches!(row.rule, Rule::Arguments(component) if is_agent && ![KUBELET, "kube-proxy"].contains(&component));
+        if row.component == K3S && !is_elsewhere {
+            self.apply(row, values, row.name);
+        }
+    }
+
+    fn apply(&mut self, row: &Row, values: &[String], source: &str) {
+        let Some(last) = values.last() else { return };
+        let refusal = || format!("{source} is not supported. {}", row.text);
+        let items = || values.iter().flat_map(|value| value.split(',')).map(str::trim).filter(|item| !item.is_empty());
+        match row.rule {
+            Rule::Flag(flag) => self.assign(flag, values, source),
+            Rule::Part(_) | Rule::Debug if boolean(last).is_none() => {
+                self.problems.push(format!("{source}: expected true or false"))
+            }
+            Rule::Part(_) | Rule::Debug if boolean(last) == Some(false) => {}
+            Rule::Part(part) => self.disable_everywhere(part, source),
+            Rule::Debug => self.assign("log-level", &["debug"], source),
+            Rule::Verbosity => match last.parse::<u8>() {
+                Ok(4..) => self.assign("log-level", &["debug"], source),
+                Ok(_) => {}
+                Err(_) => self.problems.push(format!("{source}: expected a number")),
+            },
+            Rule::Only(accepted) => {
+                let is_equal =
+                    |one: &str| one == last || ["true", "false"].contains(&one) && boolean(one) == boolean(last);
+                if !accepted.split('|').any(is_equal) {
+                    self.problems.push(format!("{source}={last} is not supported. {}", row.text));
+                }
+            }
+            Rule::NoMeaning => self.notes.push((source.to_owned(), row.text)),
+            Rule::Refuse if last.is_empty() => {}
+            Rule::Ciphers
+                if CIPHERS.iter().all(|suite| items().any(|item| item.starts_with(&format!("TLS_ECDHE_{suite}")))) => {}
+            Rule::Backend if ["vxlan", "host-gw", "none"].contains(&last.as_str()) => {
+                self.assign("flannel-backend", &[last], source)
+            }
+            Rule::Backend => self.problems.push(format!("{source}={last} is not supported. {}", row.text)),
+            Rule::Refuse | Rule::Ciphers => self.problems.push(refusal()),
+            Rule::Arguments(component) => values.iter().for_each(|argument| self.argument(component, argument, source)),
+            Rule::File => self.kubelet_file(Path::new(last)),
+            Rule::Folder => self.kubelet_folder(Path::new(last)),
+            Rule::Disable => items().for_each(|part| self.disable(part, source)),
+        }
+    }
+
+    fn assign(&mut self, flag: &'static str, values: &[impl ToString], source: &str) {
+        let values = values.iter().map(ToString::to_string).collect();
+        self.assignments.push(Assignment { flag, values, source: source.to_owned(), is_of_file: false });
+    }
+
+    fn disable(&mut self, part: &str, source: &str) {
+        match part {
+            "traefik" => self.assign("disable", &["ingress"], source),
+            "coredns" => self.disable_everywhere("dns", source),
+            "metrics-server" => {
+                let why = "The built-in Metrics API gives way to an installed metrics-server";
+                self.notes.push((format!("{source} metrics-server"), why));
+            }
+            own => self.assign("disable", &[own], source),
+        }
+    }
+
+    fn disable_everywhere(&mut self, part: &str, source: &str) {
+        ["disable", "disable-on-agents"].into_iter().for_each(|flag| self.assign(flag, &[part], source));
+    }
+
+    /// `name=value`, with or without dashes before it.
+    fn argument(&mut self, component: &str, argument: &str, list: &str) {
+        let argument = argument.trim().trim_start_matches('-');
+        let (name, value) = argument.split_once(['=', ' ']).unwrap_or((argument, "true"));
+        let source = format!("{list} {name}");
+        match table::find(component, name) {
+            Some(row) => self.apply(row, &[value.to_owned()], &source),
+            None => {
+                self.problems.push(format!("{source} is not supported; docs/from-k3s.md lists the arguments that are"))
+            }
+        }
+    }
+}
+
+/// The replacement for a command of k3s that Coracle does not have.
+pub fn replaced_command(command: &str, action: &str) -> Option<&'static str> {
+    match (command, action) {
+        ("secrets-encrypt", "prepare" | "rotate" | "reencrypt") => {
+            Some("`coracle secrets-encrypt rotate-keys` does all three steps")
+        }
+        ("secrets-encrypt", "disable") => {
+            Some("Secrets stay encrypted; to change the key, use `coracle secrets-encrypt rotate-keys`")
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,67 @@
+//! Finds and reads the files of the manifests folder.
+
+use std::fs;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+/// The definitions of a large operator have a few megabytes.
+const FILE_BYTES_MAX: u64 = 32 << 20;
+/// Also ends circles of symbolic links.
+const DEPTH_MAX: usize = 8;
+
+/// A folder's content, in the order of the names.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// With the folder itself.
+    pub folders: Vec<PathBuf>,
+    pub files: Vec<PathBuf>,
+}
+
+/// Leaves out hidden entries, and a file `NAME` beside which there is a `NAME.skip`.
+pub fn list(folder: &Path) -> Listing {
+    let mut listing = Listing::default();
+    add(&mut listing, folder, 0);
+    listing
+}
+
+fn add(listing: &mut Listing, folder: &Path, depth: usize) {
+    listing.folders.push(folder.to_owned());
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    let mut paths: Vec<PathBuf> = visible.map(|entry| entry.path()).collect();
+    paths.sort();
+    for path in paths {
+        let is_manifest =
+            path.extension().is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|one| ending == *one));
+        if path.is_dir() && depth < DEPTH_MAX {
+            add(listing, &path, depth + 1);
+        } else if is_manifest && path.is_file() && !path.with_added_extension("skip").exists() {
+            listing.files.push(path);
+        }
+    }
+}
+
+pub fn read(file: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    match bytes.len() as u64 > FILE_BYTES_MAX {
+        true => Err(io::Error::other(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20))),
+        false => Ok(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manifests_are_found_in_order_and_can_be_skipped() {
+        let folder = tempfile::tempdir().expect("a folder");
+        fs::create_dir(folder.path().join("b")).expect("made");
+        for name in ["c.json", "a.yaml", "b/x.yml", ".a.yaml.swp", ".hidden.yaml", "notes.txt", "d.yaml", "d.yaml.skip"]
+        {
+            fs::write(folder.path().join(name), "").expect("written");
+        }
+        assert_eq!(list(folder.path()).files, ["a.yaml", "b/x.yml", "c.json"].map(|name| folder.path().join(name)));
+    }
+}

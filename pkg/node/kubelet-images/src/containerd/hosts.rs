@@ -1,0 +1,122 @@
+//! Writes containerd's `hosts.toml` files for the registries. containerd reads them at every pull.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+
+use super::{Error, io_error};
+use crate::registries::{ANY, Endpoint, HUB, Registries, real_host};
+
+/// The first line tells our files from those that the user wrote.
+const MARK: &str = "# Generated from registries.yaml; changes are overwritten.\n";
+const FILE: &str = "hosts.toml";
+
+fn is_foreign(file: &Path) -> bool {
+    fs::read_to_string(file).is_ok_and(|text| !text.starts_with(MARK))
+}
+
+/// Fails if the user has a file of their own for one of the registries.
+pub fn check(folder: &Path, registries: &Registries) -> Result<(), Error> {
+    let mut files = all(registries).into_keys().map(|name| folder.join(name).join(FILE));
+    files.find(|file| is_foreign(file)).map_or(Ok(()), |file| Err(Error::OwnHostsFile(file)))
+}
+
+pub fn write(folder: &Path, registries: &Registries) -> Result<(), Error> {
+    check(folder, registries)?;
+    let wanted = all(registries);
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let file = entry.path().join(FILE);
+        if file.exists() && !is_foreign(&file) && !wanted.contains_key(&*entry.file_name().to_string_lossy()) {
+            fs::remove_file(&file).map_err(io_error(format!("removing {}", file.display())))?;
+            // An empty folder would hide the defaults. One with the user's certificates stays.
+            let _ = fs::remove_dir(entry.path());
+        }
+    }
+    for (name, text) in wanted {
+        let file = folder.join(&name).join(FILE);
+        if !fs::read_to_string(&file).is_ok_and(|present| present == text) {
+            let written = fs::create_dir_all(folder.join(name)).and_then(|()| fs::write(&file, text));
+            written.map_err(io_error(format!("writing {}", file.display())))?;
+        }
+    }
+    Ok(())
+}
+
+/// The texts by the names of their folders.
+fn all(registries: &Registries) -> BTreeMap<String, String> {
+    let with_tls = registries.configs.iter().filter(|(_, config)| config.tls.is_some()).map(|(host, _)| host);
+    let names = registries.mirrors.keys().chain(with_tls).map(|name| if name == HUB.1 { HUB.0 } else { name });
+    names.map(|name| (if name == ANY { "_default" } else { name }.to_owned(), text(registries, name))).collect()
+}
+
+fn text(registries: &Registries, name: &str) -> String {
+    let mirrors = [name, ANY].iter().find_map(|name| registries.mirrors.get(*name)).map_or(&[][..], Vec::as_slice);
+    let host = real_host(name);
+    let own = Endpoint { host: host.to_owned(), url: format!("https://{host}/v2") };
+    // containerd asks the server after all hosts.
+    let (server, mirrors) = match mirrors.split_last() {
+        Some((last, others)) if registries.has_only_mirrors || last.host == host => (last, others),
+        _ => (&own, mirrors),
+    };
+    let mut text = MARK.to_owned();
+    // Writing to a String cannot fail.
+    if server.host != ANY {
+        let _ = writeln!(text, "server = {}", quoted(&server.url));
+    }
+    text += &settings(registries, server);
+    for mirror in mirrors {
+        let _ = write!(text, "\n[host.{}]\n{}", quoted(&mirror.url), settings(registries, mirror));
+    }
+    // containerd 1.6 takes a file without this table for damaged.
+    if mirrors.is_empty() {
+        text += "\n[host]\n";
+    }
+    text
+}
+
+fn settings(registries: &Registries, endpoint: &Endpoint) -> String {
+    let mut lines = vec![r#"capabilities = ["pull", "resolve"]"#.to_owned()];
+    lines.extend((!endpoint.url.ends_with("/v2")).then(|| "override_path = true".to_owned()));
+    if let Some(tls) = registries.tls(&endpoint.host) {
+        let path = |path: &Path| quoted(&path.display().to_string());
+        lines.extend(tls.ca_file.as_deref().map(|file| format!("ca = {}", path(file))));
+        let client = tls.cert_file.as_deref().zip(tls.key_file.as_deref());
+        lines.extend(client.map(|(certificate, key)| format!("client = [[{}, {}]]", path(certificate), path(key))));
+        lines.extend(tls.insecure_skip_verify.then(|| "skip_verify = true".to_owned()));
+    }
+    lines.join("\n") + "\n"
+}
+
+fn quoted(text: &str) -> String {
+    toml::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_files_come_and_go_and_those_of_the_user_stay() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let text = "mirrors: {docker.io: {endpoint: [b.example, a.example]}}\nconfigs: {a.example: {tls: {insecure_skip_verify: true}}}";
+        let mut registries = Registries::parse(text.as_bytes()).expect("a good file");
+        let hub = |registries: &Registries| {
+            write(folder.path(), registries).expect("written");
+            fs::read_to_string(folder.path().join("docker.io/hosts.toml")).ok()?.parse::<toml::Table>().ok()
+        };
+        let file = hub(&registries).expect("TOML");
+        assert_eq!(file["server"].as_str(), Some("https://registry-1.docker.io/v2"));
+        let hosts = file["host"].as_table().expect("hosts");
+        let verified: Vec<_> =
+            hosts.iter().map(|(url, host)| (url.as_str(), host.get("skip_verify").is_none())).collect();
+        assert_eq!(verified, [("https://b.example/v2", true), ("https://a.example/v2", false)]);
+
+        registries.has_only_mirrors = true;
+        assert_eq!(hub(&registries).expect("TOML")["server"].as_str(), Some("https://a.example/v2"));
+
+        fs::write(folder.path().join("a.example/hosts.toml"), "server = 'mine'").expect("written");
+        assert!(matches!(write(folder.path(), &registries), Err(Error::OwnHostsFile(_))));
+        assert!(hub(&Registries::default()).is_none() && folder.path().join("a.example/hosts.toml").exists());
+    }
+}

@@ -1,0 +1,38 @@
+//! Finds the container runtimes that are installed besides runc.
+
+use std::path::{Path, PathBuf};
+
+/// A node has the label `<prefix><name>=true` for each of them.
+pub const LABEL_PREFIX: &str = "runtime.coracle.io/";
+pub const RUNC_SHIM: &str = "io.containerd.runc.v2";
+
+/// (name of the handler and its RuntimeClass, the program that shows that it is installed, containerd's type)
+pub const KNOWN: [(&str, &str, &str); 3] = [
+    ("crun", "crun", RUNC_SHIM),
+    ("nvidia", "nvidia-container-runtime", RUNC_SHIM),
+    ("runsc", "containerd-shim-runsc-v1", "io.containerd.runsc.v1"),
+];
+/// Debian's folders, which a service's PATH may lack, and that of NVIDIA's operator.
+const FOLDERS: [&str; 7] =
+    ["/usr/local/bin", "/usr/bin", "/usr/local/sbin", "/usr/sbin", "/sbin", "/bin", "/usr/local/nvidia/toolkit"];
+
+#[derive(Clone, Debug)]
+pub struct Handler {
+    pub name: &'static str,
+    pub program: PathBuf,
+    pub kind: &'static str,
+}
+
+pub fn installed() -> Vec<Handler> {
+    KNOWN
+        .into_iter()
+        .filter_map(|(name, program, kind)| Some(Handler { name, program: find(program)?, kind }))
+        .collect()
+}
+
+/// Finds a program on PATH, or in the usual folders.
+pub(super) fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = std::env::split_paths(&path).chain(FOLDERS.iter().map(|folder| Path::new(folder).to_owned()));
+    folders.map(|folder| folder.join(program)).find(|file| file.is_file())
+}

@@ -1,0 +1,210 @@
+//! Credential provider plugins: programs that give this node logins for registries, such as those of a cloud.
+//! Follows `k8s.io/kubernetes/pkg/credentialprovider/plugin`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use apimachinery::duration::parse_go_duration;
+use apimachinery::text::{SettingsError, parse_settings};
+use cri::v1;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::credentials::{matches_registry, registry};
+use super::records::Credential;
+
+const RUN_TIMEOUT: Duration = Duration::from_secs(60);
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
+const CACHED_MAX: usize = 1000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ProvidersError {
+    #[error(transparent)]
+    Unreadable(#[from] SettingsError),
+    #[error("expected the kind CredentialProviderConfig with at least one provider")]
+    Kind,
+    #[error("provider {name}: {why}")]
+    Provider { name: String, why: String },
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct File {
+    api_version: String,
+    kind: String,
+    providers: Vec<Settings>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Settings {
+    name: String,
+    match_images: Vec<String>,
+    default_cache_duration: String,
+    api_version: String,
+    args: Vec<String>,
+    env: Vec<Variable>,
+    token_attributes: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct Variable {
+    name: String,
+    value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Response {
+    kind: String,
+    cache_key_type: String,
+    cache_duration: Option<String>,
+    auth: Option<Logins>,
+}
+
+/// By the pattern of the images that they are for.
+type Logins = BTreeMap<String, Login>;
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+struct Login {
+    username: String,
+    password: String,
+}
+
+struct Provider {
+    settings: Settings,
+    program: PathBuf,
+    /// Locked during a run, so that many pulls start the program once.
+    cache: tokio::sync::Mutex<HashMap<String, (Instant, Logins)>>,
+}
+
+#[derive(Default)]
+pub struct CredentialProviders(Vec<Provider>);
+
+impl CredentialProviders {
+    /// Reads a CredentialProviderConfig whose programs are in `folder`.
+    pub fn read(config: &Path, folder: &Path) -> Result<Self, ProvidersError> {
+        let file: File = parse_settings(std::fs::File::open(config).map_err(SettingsError::from)?)?;
+        let is_config =
+            file.api_version.starts_with("kubelet.config.k8s.io/") && file.kind == "CredentialProviderConfig";
+        if !is_config || file.providers.is_empty() {
+            return Err(ProvidersError::Kind);
+        }
+        let provider = |settings: Settings| {
+            let program = folder.join(&settings.name);
+            let why = if settings.name.contains('/') || !program.is_file() {
+                format!("there is no such program in {}", folder.display())
+            } else if settings.match_images.is_empty() || duration(&settings.default_cache_duration).is_none() {
+                "matchImages and a defaultCacheDuration such as 12h are required".to_owned()
+            } else if !settings.api_version.starts_with("credentialprovider.kubelet.k8s.io/") {
+                "apiVersion must be credentialprovider.kubelet.k8s.io/v1".to_owned()
+            } else if settings.token_attributes.is_some() {
+                "tokenAttributes are not supported; use the node's identity or pull secrets".to_owned()
+            } else {
+                return Ok(Provider { settings, program, cache: Default::default() });
+            };
+            Err(ProvidersError::Provider { name: settings.name, why })
+        };
+        file.providers.into_iter().map(provider).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// The logins for an image, most specific first, and the failures of providers.
+    pub(super) async fn credentials(&self, image: &str) -> (Vec<Credential>, Vec<String>) {
+        let (mut found, mut failures) = (Vec::new(), Vec::new());
+        let image = crate::import::full_name(image);
+        let is_asked = |one: &&Provider| one.settings.match_images.iter().any(|name| matches_registry(name, &image));
+        for provider in self.0.iter().filter(is_asked) {
+            match provider.logins(&image).await {
+                Ok(logins) => found.extend(logins.into_iter().rev().filter(|(name, _)| matches_registry(name, &image))),
+                Err(why) => failures.push(format!("credential provider {}: {why}", provider.settings.name)),
+            }
+        }
+        let credential = |(_, Login { username, password })| Credential {
+            auth: v1::AuthConfig { username, password, ..Default::default() },
+            secret: String::new(),
+        };
+        (found.into_iter().map(credential).collect(), failures)
+    }
+}
+
+impl Provider {
+    async fn logins(&self, image: &str) -> Result<Logins, String> {
+        let keys = [("Image", image), ("Registry", registry(image)), ("Global", "")];
+        let (mut cache, now) = (self.cache.lock().await, Instant::now());
+        cache.retain(|_, (until, _)| *until > now);
+        if let Some((_, logins)) = keys.iter().find_map(|(_, key)| cache.get(*key)) {
+            return Ok(logins.clone());
+        }
+        let output = tokio::time::timeout(RUN_TIMEOUT, self.run(image)).await.map_err(|_| "no answer in time")?;
+        let output = output.map_err(|error| error.to_string())?;
+        // The output has passwords, so no message quotes it.
+        let response =
+            serde_json::from_slice(&output).ok().filter(|one: &Response| one.kind == "CredentialProviderResponse");
+        let response = response.ok_or("its output is not a CredentialProviderResponse")?;
+        let (_, key) = keys.iter().find(|(kind, _)| *kind == response.cache_key_type).ok_or("unknown cacheKeyType")?;
+        let lifetime = duration(response.cache_duration.as_ref().unwrap_or(&self.settings.default_cache_duration));
+        let logins = response.auth.unwrap_or_default();
+        if let Some(until) = now.checked_add(lifetime.unwrap_or_default()).filter(|_| cache.len() < CACHED_MAX) {
+            cache.insert((*key).to_owned(), (until, logins.clone()));
+        }
+        Ok(logins)
+    }
+
+    async fn run(&self, image: &str) -> std::io::Result<Vec<u8>> {
+        let Settings { api_version, args, env, .. } = &self.settings;
+        let mut command = tokio::process::Command::new(&self.program);
+        command.args(args).envs(env.iter().map(|variable| (&variable.name, &variable.value))).kill_on_drop(true);
+        // Its messages go to our log.
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let request =
+            serde_json::json!({"apiVersion": api_version, "kind": "CredentialProviderRequest", "image": image});
+        if let Some(mut input) = child.stdin.take() {
+            // A program need not read it.
+            let _ = input.write_all(request.to_string().as_bytes()).await;
+        }
+        let mut output = Vec::new();
+        if let Some(out) = child.stdout.take() {
+            out.take(OUTPUT_BYTES_MAX).read_to_end(&mut output).await?;
+        }
+        let status = child.wait().await?;
+        if status.success() { Ok(output) } else { Err(std::io::Error::other(format!("it ended with {status}"))) }
+    }
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    let nanos = if text == "0" { 0 } else { parse_go_duration(text)? };
+    u64::try_from(nanos).ok().map(Duration::from_nanos)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_provider_runs_once_for_its_registry() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (config, calls) = (folder.path().join("config.yaml"), folder.path().join("calls"));
+        let response = r#"{"kind": "CredentialProviderResponse", "cacheKeyType": "Registry",
+            "auth": {"*.dkr.ecr.*.example": {"username": "AWS", "password": "p"}}}"#;
+        let provider = serde_json::json!({
+            "name": "sh", "matchImages": ["*.dkr.ecr.*.example"], "defaultCacheDuration": "12h",
+            "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+            "args": ["-c", r#"cat >>$CALLS; echo "$0""#, response], "env": [{"name": "CALLS", "value": calls}],
+        });
+        let file = serde_json::json!({"apiVersion": "kubelet.config.k8s.io/v1", "kind": "CredentialProviderConfig", "providers": [provider]});
+        std::fs::write(&config, file.to_string()).expect("written");
+        let providers = CredentialProviders::read(&config, Path::new("/bin")).expect("a good file");
+        for (image, logins) in [("1.dkr.ecr.eu.example/a:1", 1), ("1.dkr.ecr.eu.example/b:1", 1), ("busybox:1", 0)] {
+            let (found, failures) = providers.credentials(image).await;
+            assert_eq!((found.len(), failures), (logins, Vec::new()), "{image}");
+        }
+        let calls = std::fs::read_to_string(calls).expect("it ran");
+        assert!(calls.contains("example/a:1") && !calls.contains("example/b:1"), "{calls}");
+        let missing = CredentialProviders::read(&config, folder.path()).err().expect("refused").to_string();
+        assert!(missing.contains("no such program"), "{missing}");
+    }
+}

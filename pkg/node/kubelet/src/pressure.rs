@@ -1,0 +1,133 @@
+//! Decides from measurements whether the node is under pressure, and whether a pod has to go. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::thresholds::{Amount, Observation, PerSignal, Shortage, Signal, Thresholds, shortages};
+
+/// When the node evicts pods.
+#[derive(Clone, Debug)]
+pub struct Eviction {
+    /// Below these, a pod goes at once.
+    pub hard: Thresholds,
+    /// Below these, a pod goes after the grace period of the signal.
+    pub soft: Thresholds,
+    pub soft_grace: PerSignal<Duration>,
+    /// The longest time to stop that a pod gets for a soft threshold; zero for the same as with a hard one.
+    pub max_pod_grace: Duration,
+    /// How far a signal must rise above its threshold to end a shortage.
+    pub minimum_reclaim: PerSignal<Amount>,
+    /// How long a condition of the node outlasts its shortage.
+    pub transition: Duration,
+}
+
+impl Default for Eviction {
+    fn default() -> Self {
+        Self {
+            hard: Thresholds::default(),
+            soft: Thresholds::none(),
+            soft_grace: PerSignal::default(),
+            max_pod_grace: Duration::ZERO,
+            minimum_reclaim: PerSignal::default(),
+            transition: Duration::ZERO,
+        }
+    }
+}
+
+/// A shortage that costs a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Due {
+    pub shortage: Shortage,
+    pub is_soft: bool,
+}
+
+/// The result of one measurement.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// The conditions of the node that are true.
+    pub conditions: Vec<&'static str>,
+    pub due: Option<Due>,
+}
+
+/// The history of the shortages.
+#[derive(Default)]
+pub struct Pressure {
+    /// Since when a signal is below its threshold, by signal and whether that is the soft one.
+    since: BTreeMap<(Signal, bool), Instant>,
+    last_seen: BTreeMap<&'static str, Instant>,
+}
+
+impl Pressure {
+    pub fn judge(
+        &mut self,
+        policy: &Eviction,
+        now: Instant,
+        observe: impl Fn(Signal) -> Option<Observation>,
+    ) -> Verdict {
+        let before = std::mem::take(&mut self.since);
+        let mut due = Vec::new();
+        for (thresholds, is_soft) in [(&policy.hard, false), (&policy.soft, true)] {
+            let margin = |signal| {
+                policy.minimum_reclaim.0.get(&signal).copied().filter(|_| before.contains_key(&(signal, is_soft)))
+            };
+            for shortage in shortages(thresholds, margin, &observe) {
+                let key = (shortage.signal, is_soft);
+                let since = before.get(&key).copied().unwrap_or(now);
+                self.since.insert(key, since);
+                self.last_seen.insert(shortage.signal.condition(), now);
+                let grace = policy.soft_grace.0.get(&shortage.signal).filter(|_| is_soft);
+                if grace.is_none_or(|grace| now.duration_since(since) >= *grace) {
+                    due.push(Due { shortage, is_soft });
+                }
+            }
+        }
+        self.last_seen.retain(|_, seen| now.duration_since(*seen) <= policy.transition);
+        let due = due.into_iter().min_by_key(|due| (due.shortage.signal, due.is_soft));
+        Verdict { conditions: self.last_seen.keys().copied().collect(), due }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For each (second, available memory): whether the node is under pressure, and whether a soft or hard eviction is due.
+    fn play(policy: &Eviction, steps: &[(u64, u64)]) -> Vec<(bool, Option<bool>)> {
+        let (mut pressure, start) = (Pressure::default(), Instant::now());
+        let step = |&(second, available): &(u64, u64)| {
+            let observe = |_| Some(Observation { available, capacity: 1000 });
+            let verdict = pressure.judge(policy, start + Duration::from_secs(second), observe);
+            (verdict.conditions == ["MemoryPressure"], verdict.due.map(|due| due.is_soft))
+        };
+        steps.iter().map(step).collect()
+    }
+
+    fn policy() -> Eviction {
+        Eviction {
+            hard: "memory.available<100".parse().expect("thresholds"),
+            soft: "memory.available<300".parse().expect("thresholds"),
+            soft_grace: PerSignal([(Signal::MemoryAvailable, Duration::from_secs(30))].into()),
+            ..Eviction::default()
+        }
+    }
+
+    #[test]
+    fn a_soft_threshold_waits_for_an_unbroken_grace_period() {
+        let found = play(&policy(), &[(0, 200), (20, 400), (30, 200), (59, 200), (60, 200), (61, 50)]);
+        let (waits, calm) = ((true, None), (false, None));
+        assert_eq!(found, [waits, calm, waits, waits, (true, Some(true)), (true, Some(false))]);
+    }
+
+    #[test]
+    fn a_shortage_ends_above_the_margin_and_its_condition_later() {
+        let policy = Eviction {
+            soft: Thresholds::none(),
+            minimum_reclaim: PerSignal::parse("memory.available=10%", str::parse).expect("amounts"),
+            transition: Duration::from_secs(60),
+            ..policy()
+        };
+        let found = play(&policy, &[(0, 150), (10, 50), (20, 150), (30, 250), (81, 150)]);
+        let hard = (true, Some(false));
+        assert_eq!(found, [(false, None), hard, hard, (true, None), (false, None)]);
+    }
+}
