@@ -159,7 +159,8 @@ pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
         let runtime = k.run("get node node-1 -o 'jsonpath={.status.nodeInfo.containerRuntimeVersion}'")?;
         let version = runtime.strip_prefix("containerd://").context("the runtime is another one")?;
         let mut numbers = version.trim_start_matches('v').split('.').map_while(|part| part.parse::<u32>().ok());
-        if (numbers.next(), numbers.next()) < (Some(2), Some(1)) {
+        let numbers = (numbers.next(), numbers.next());
+        if numbers < (Some(2), Some(1)) {
             let waiting = "-n images get pod whole -o 'jsonpath={.status.containerStatuses[0].state.waiting.reason}: {.status.containerStatuses[0].state.waiting.message}'";
             let why = format!(
                 "CreateContainerConfigError: volumes of the type image need containerd 2.1 or later, and this node has {version}"
@@ -173,8 +174,13 @@ pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
         ensure!(refused.contains("Read-only file system"), "writing to an image says {refused:?}");
         let part = pod("images", "part", image, "true").replace("mountPath: /data", "mountPath: /data, subPath: bin");
         k.apply(&part)?;
-        k.run("-n images wait --for=condition=Ready pod/part --timeout=60s")?;
-        k.run("-n images exec part -- test -x /data/busybox")?;
+        if numbers < (Some(2), Some(2)) {
+            let why = "Error: volumes of the type image with a subPath need containerd 2.2 or later";
+            warned(k, "images", "part", &format!("{why}, and this node has {version}"))?;
+        } else {
+            k.run("-n images wait --for=condition=Ready pod/part --timeout=60s")?;
+            k.run("-n images exec part -- test -x /data/busybox")?;
+        }
         let missing = image.replace("busybox:test", "busybox:none").replace("IfNotPresent", "Never");
         k.apply(&pod("images", "missing", &missing, "true"))?;
         warned(k, "images", "missing", "Error: ErrImageNeverPull")

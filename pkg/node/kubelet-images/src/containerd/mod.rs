@@ -2,6 +2,7 @@
 //! the kubelet stops. So a restart of the kubelet restarts no containers.
 
 mod hosts;
+mod netns;
 pub mod runtimes;
 mod settings;
 
@@ -210,6 +211,9 @@ async fn start_or_adopt(options: &Options, remote: &Remote) -> Result<Process, E
         wait_ready(options, remote, &process).await?;
         tracing::info!(pid = process.pid.as_raw_nonzero().get(), "using the containerd that is already running");
         return Ok(process);
+    }
+    if let Err(error) = netns::prepare() {
+        tracing::warn!(%error, "cannot make /run/netns a mount point");
     }
     let process = start(options)?;
     wait_ready(options, remote, &process).await?;

@@ -31,7 +31,9 @@ pub fn write(folder: &Path, files: &Files, group: Option<Group>) -> io::Result<(
         check(path)?;
     }
     fs::create_dir_all(folder)?;
-    fs::set_permissions(folder, fs::Permissions::from_mode(if group.is_some() { 0o2777 } else { 0o777 }))?;
+    // A tmpfs keeps its sticky bit, as on Kubernetes.
+    let sticky = fs::metadata(folder)?.permissions().mode() & 0o1000;
+    fs::set_permissions(folder, fs::Permissions::from_mode(sticky | if group.is_some() { 0o2777 } else { 0o777 }))?;
     if let Some(group) = group {
         lchown(folder, None, Some(group.number()?))?;
     }
@@ -228,5 +230,13 @@ mod tests {
             assert!(write(&folder, &files(&[(bad, "")]), None).is_err(), "{bad}");
         }
         fs::remove_dir_all(folder).expect("removed");
+    }
+
+    #[test]
+    fn a_folder_keeps_its_sticky_bit() {
+        let root = tempfile::tempdir().expect("a folder");
+        fs::set_permissions(root.path(), fs::Permissions::from_mode(0o1777)).expect("set");
+        write(root.path(), &Files::new(), None).expect("written");
+        assert_eq!(fs::metadata(root.path()).expect("it is there").mode() & 0o7777, 0o1777);
     }
 }

@@ -160,11 +160,17 @@ impl Session<'_> {
     /// Ensures that the images mounted as volumes are present. They are pulled in parallel.
     async fn volume_images(&self, container: &Container) -> Result<(), NotStarted> {
         let missing = self.volumes.missing_images(self.pod, container);
-        if missing.is_empty() {
+        let is_image = |name: &str| {
+            self.pod.pod_spec().volumes.iter().flatten().any(|volume| volume.name == name && volume.image.is_some())
+        };
+        let mounts = container.volume_mounts.iter().flatten().filter(|mount| is_image(&mount.name));
+        let has_sub_path =
+            mounts.flat_map(|mount| [&mount.sub_path, &mount.sub_path_expr]).flatten().any(|path| !path.is_empty());
+        if missing.is_empty() && !has_sub_path {
             return Ok(());
         }
         let runtime = self.kubelet.runtime.version().await.map_err(|error| waiting(reason::CREATE, error.message()))?;
-        if let Some(fault) = volumes::image_fault(&runtime) {
+        if let Some(fault) = volumes::image_fault(&runtime, has_sub_path) {
             self.event(container, Warning, "Failed", &format!("Error: {fault}"));
             return Err(waiting(reason::CREATE_CONFIG, fault));
         }
