@@ -11,6 +11,7 @@
 #   INSTALL_CORACLE_BIN_DIR       folder for the programs (default: /usr/local/bin)
 #   INSTALL_CORACLE_SKIP_ENABLE   do not start the service at boot
 #   INSTALL_CORACLE_SKIP_START    do not start the service now
+#   INSTALL_CORACLE_KEEP_FLAGS    keep the flags of the installed service
 #   INSTALL_CORACLE_DOWNGRADE     allow replacing a newer version
 #   DESTDIR                       copy all files below this folder and do not use systemd, for packages and images
 #
@@ -121,6 +122,9 @@ quoted() {
 put_unit() {
     flags=
     for flag in "$@"; do flags="$flags$(quoted "$flag")"; done
+    if [ -n "${INSTALL_CORACLE_KEEP_FLAGS:-}" ]; then
+        flags=$(sed -n 's/^ExecStart=[^ ]* [a-z]*//p' "$root$unit_dir/$name.service" 2>/dev/null || true)$flags
+    fi
     unit=$(mktemp)
     # Without sed or awk, which would interpret special characters in a flag.
     while IFS= read -r line; do

@@ -4,7 +4,7 @@
 pub mod components;
 mod conditions;
 mod kubelet;
-mod labels;
+pub mod labels;
 mod network;
 pub mod node;
 mod services;

@@ -2,6 +2,7 @@
 
 mod admin;
 pub mod check_config;
+pub mod cluster;
 pub mod image;
 pub mod installed_programs;
 pub mod keys;

@@ -10,9 +10,10 @@ use families::PerFamily;
 use ipnet::IpNet;
 
 pub mod authentication;
+pub mod cluster;
 pub mod config_file;
 mod config_flags;
-mod config_keys;
+pub mod config_keys;
 mod config_sources;
 mod config_values;
 pub mod images;
@@ -23,6 +24,7 @@ mod lost_nodes;
 pub mod manual;
 pub mod network;
 mod node;
+pub mod offsite;
 mod resources;
 pub mod scheduler;
 pub mod security;
@@ -52,6 +54,8 @@ pub enum Command {
     Server(ServerOptions),
     /// Run a worker node that joins existing servers
     Agent(AgentOptions),
+    /// Install, change and upgrade all machines of a cluster from one file, over SSH
+    Cluster(cluster::ClusterArguments),
     /// Show the cluster's servers and their health; fails unless all are ready
     Status(store::StatusOptions),
     /// Show the health of the store, or check the files of a stopped server
@@ -64,7 +68,7 @@ pub enum Command {
     SecretsEncrypt(keys::SecretsArguments),
     /// Import and list the images of this node
     Image(images::ImageArguments),
-    /// Save, list, delete and restore snapshots of the cluster
+    /// Save, list, delete, restore and export snapshots of the cluster
     #[command(alias = "etcd-snapshot")]
     Snapshot(SnapshotArguments),
     /// Run only the scheduler, against any API server
@@ -83,6 +87,15 @@ pub enum Command {
     Completion {
         /// bash, elvish, fish, powershell or zsh
         shell: clap_complete::Shell,
+    },
+    /// Check a configuration file for `coracle cluster apply`
+    #[command(hide = true)]
+    CheckSettings {
+        /// The command that would read it
+        #[arg(value_parser = ["server", "agent"])]
+        role: String,
+        /// The configuration file
+        file: PathBuf,
     },
     /// Print the manual page docs/flags.md
     #[command(hide = true)]
@@ -123,6 +136,8 @@ pub struct ServerOptions {
     #[command(flatten)]
     pub snapshots: SnapshotOptions,
     #[command(flatten)]
+    pub offsite: offsite::OffsiteOptions,
+    #[command(flatten)]
     pub monitor: lost_nodes::MonitorOptions,
     #[command(flatten)]
     pub tolerations: lost_nodes::TolerationOptions,
@@ -131,6 +146,10 @@ pub struct ServerOptions {
     /// Do not run a node in this process
     #[arg(long, help_heading = "Parts")]
     pub disable_agent: bool,
+    /// Run only the store, to give other servers a majority: no node, no scheduler, no controllers, and the API only on
+    /// 127.0.0.1
+    #[arg(long, requires = "server", conflicts_with = "non_voting", help_heading = "Parts")]
+    pub disable_apiserver: bool,
     /// Do not run the scheduler in this process
     #[arg(long, help_heading = "Parts")]
     pub disable_scheduler: bool,
@@ -150,6 +169,22 @@ pub struct ServerOptions {
     /// Parts that agents leave out from their next start, whatever their own flags say: dns, network-policy, proxy
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "network-policy", "proxy"], help_heading = "Parts")]
     pub disable_on_agents: Vec<String>,
+}
+
+impl ServerOptions {
+    /// Turns off all parts that a store-only server lacks, so that it can share a file with the others.
+    pub fn with_implied(mut self) -> Self {
+        if self.disable_apiserver {
+            (self.disable_agent, self.disable_scheduler, self.disable_controller_manager) = (true, true, true);
+            self.disable.push("ingress".to_owned());
+        }
+        self
+    }
+
+    /// The address on which the API listens.
+    pub fn api_address(&self) -> IpAddr {
+        if self.disable_apiserver { Ipv4Addr::LOCALHOST.into() } else { self.api.bind_address }
+    }
 }
 
 /// The values of `--disable`. Agents accept all, so that they can share a file with servers.
@@ -187,6 +222,12 @@ pub struct ApiOptions {
     /// Port to listen on
     #[arg(long, value_name = "PORT", default_value_t = 6443)]
     pub https_listen_port: u16,
+    /// Port for the scheduler's metrics; 0 for none
+    #[arg(long, value_name = "PORT", default_value_t = 10259)]
+    pub scheduler_port: u16,
+    /// Port for the controllers' metrics; 0 for none
+    #[arg(long, value_name = "PORT", default_value_t = 10257)]
+    pub controller_manager_port: u16,
     /// IP address at which pods and nodes reach this server [default: the node's address]
     #[arg(long, value_name = "IP")]
     pub advertise_address: Option<IpAddr>,

@@ -12,7 +12,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
-use crate::commands::{check_config, image, installed_programs, keys, loops, reset, snapshot, status, store, token};
+use crate::commands::{
+    check_config, cluster, image, installed_programs, keys, loops, reset, snapshot, status, store, token,
+};
 use crate::flags::config_file::Expanded;
 use crate::flags::joining::ServerAction;
 use crate::flags::{Cli, Command, ServerOptions, config_file};
@@ -54,6 +56,8 @@ fn run() -> anyhow::Result<()> {
             log_notes();
             agent::run(options).await
         }),
+        Command::Cluster(arguments) => on_runtime("error", cluster::run(arguments)),
+        Command::CheckSettings { role, file } => cluster::check_settings(&role, &file),
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Store(arguments) => on_runtime("warn", store::run(arguments.command)),

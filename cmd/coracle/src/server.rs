@@ -4,6 +4,7 @@ mod addons;
 mod admit_servers;
 mod api_server;
 mod authentication;
+mod backups;
 mod clients;
 mod context;
 mod dns_service;
@@ -15,6 +16,7 @@ mod keys;
 mod kubeconfig;
 mod local_node;
 pub mod loops;
+mod monitoring;
 mod open_store;
 mod quota_usage;
 mod readiness;
@@ -29,7 +31,6 @@ mod virtual_addresses;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backup::SnapshotKeeper;
 use client::Client;
 use component_base::Shutdown;
 use membership::{reset, wait_until_removed, warn_if_even};
@@ -43,6 +44,7 @@ use crate::server::admit_servers::KeysApi;
 use crate::server::authentication::Authentication;
 use crate::server::context::ServerContext;
 use crate::server::security::Security;
+use crate::server::snapshots::SnapshotApi;
 use crate::server::virtual_addresses::VirtualAddresses;
 use crate::system::{memory, service};
 
@@ -50,9 +52,9 @@ use crate::system::{memory, service};
 const MAJORITY_PATIENCE: Duration = Duration::from_secs(1);
 
 pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
-    let started = Instant::now();
+    let (started, options) = (Instant::now(), options.with_implied());
     let stages = Stages::default();
-    let Checked { authentication, security, node, runnable_node, listener, peer_listener } =
+    let Checked { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
         check(&options, &stages.api).await?;
     let joining = join_cluster::begin(&options, &node.name).await?;
     let context = ServerContext::prepare(options, authentication, &node)?;
@@ -60,8 +62,8 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let storage = open_store::open(&context, peer_listener, joining).await?;
     store_metrics::register_all(&storage);
     let members = storage.member_ids().len();
-    warn_if_even(members);
-    let snapshots = snapshots::keeper(&context, storage.clone());
+    warn_if_even(storage.voter_ids().len());
+    let snapshots = SnapshotApi(snapshots::keeper(&context, storage.clone()), offsite);
     let keys = KeysApi {
         rotations: keys::rotations(&context, storage.clone()),
         admin: Arc::default(),
@@ -83,8 +85,9 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
             tracing::error!(%error, "the API server stopped");
         }
     });
+    monitoring::serve(&context, &server, &stages.api).await;
     // The kubeconfig must exist when the server reports that it is ready.
-    kubeconfig::write(&context.options.api, &context.pki)?;
+    kubeconfig::write(&context.options, &context.pki)?;
     server.follow_majority();
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
     let (admin, addresses) = (clients::admin(&server), VirtualAddresses::default());
@@ -104,6 +107,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
 struct Checked {
     authentication: Authentication,
     security: Security,
+    offsite: Option<offsite::Offsite>,
     node: LocalNode,
     /// `None` with `--disable-agent`.
     runnable_node: Option<CheckedNode>,
@@ -115,6 +119,7 @@ struct Checked {
 async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<Checked> {
     options.network.check().map_err(anyhow::Error::msg)?;
     options.store.timing()?;
+    let offsite = options.offsite.open()?;
     let authentication = Authentication::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;
     let security = Security::read(options, shutdown).await?;
@@ -127,9 +132,9 @@ async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<C
         true => None,
         false => Some(CheckedNode::check(&node).await?),
     };
-    let listener = api_server::listen(&options.api).await?;
+    let listener = api_server::listen(options).await?;
     let peer_listener = open_store::listen(options).await?;
-    Ok(Checked { authentication, security, node, runnable_node, listener, peer_listener })
+    Ok(Checked { authentication, security, offsite, node, runnable_node, listener, peer_listener })
 }
 
 /// The parts of a server, in the order in which they stop.
@@ -156,12 +161,7 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
-    async fn start(
-        &self,
-        node: Option<CheckedNode>,
-        snapshots: SnapshotKeeper,
-        started: Instant,
-    ) -> anyhow::Result<()> {
+    async fn start(&self, node: Option<CheckedNode>, snapshots: SnapshotApi, started: Instant) -> anyhow::Result<()> {
         let mut ready =
             Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
         let is_ready = tokio::select! {
@@ -192,13 +192,16 @@ impl Running<'_> {
         components::start(checked, self.node, clients, &local_node::kubelet_tls(self.context), shutdown)
     }
 
-    fn start_loops(&self, snapshots: SnapshotKeeper) -> anyhow::Result<()> {
+    fn start_loops(&self, snapshots: SnapshotApi) -> anyhow::Result<()> {
         let shutdown = &self.stages.loops;
         remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
-        addons::start(self.context, &self.admin, shutdown);
-        dns_service::start(&self.context.options, self.admin.clone(), shutdown);
-        ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
-        snapshots::start_schedule(snapshots, &self.context.options.snapshots, self.admin.clone(), shutdown);
+        monitoring::start_services(&self.context.options, self.storage, &self.admin, shutdown);
+        if !self.context.options.disable_apiserver {
+            addons::start(self.context, &self.admin, shutdown);
+            dns_service::start(&self.context.options, self.admin.clone(), shutdown);
+            ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
+        }
+        backups::start(snapshots, &self.context.options, self.admin.clone(), shutdown);
         elected_loops::start(self.context, self.server, !self.storage.is_alone(), shutdown)
     }
 

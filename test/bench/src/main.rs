@@ -6,6 +6,7 @@
 //! `hack/bench` runs them. These are not tests: no figure causes a failure.
 
 mod api;
+mod archive;
 mod build;
 mod churn;
 mod claims;
@@ -61,6 +62,12 @@ enum Options {
     Images {
         /// File for the rows, as JSON
         #[arg(long, default_value = "build/bench-images.json")]
+        output: PathBuf,
+    },
+    /// Compare the rate of writes with and without the log archive
+    Archive {
+        /// File for the rows, as JSON
+        #[arg(long, default_value = "build/bench-archive.json")]
         output: PathBuf,
     },
     /// Compare three members with one, and measure an agent
@@ -147,6 +154,7 @@ fn main() -> ExitCode {
         Options::Node { .. }
         | Options::Network { .. }
         | Options::Images { .. }
+        | Options::Archive { .. }
         | Options::Churn(_)
         | Options::Growth(_)
         | Options::Group(_)
@@ -157,6 +165,7 @@ fn main() -> ExitCode {
         }
         Options::Node { output } => run(node::all, &output),
         Options::Images { output } => run(images::all, &output),
+        Options::Archive { output } => run(archive::all, &output),
         Options::Network { output } => run(network::all, &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),

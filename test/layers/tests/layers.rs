@@ -39,8 +39,8 @@ const LAYERS: &[(u8, &[&str])] = &[
             "component-helpers",
         ],
     ),
-    (3, &["audit", "customresources", "fairness", "registry", "backup", "join", "kubelet-base"]),
-    (4, &["rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
+    (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base"]),
+    (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (
         5,
         &[
@@ -74,6 +74,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
 /// Libraries that only the named crates may use directly.
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
+    ("object_store", &["offsite"]),
+    ("age", &["offsite"]),
     ("redb", &["raft", "mvcc", "storage"]),
     ("axum", &["apiserver", "kubelet"]),
     ("rtnetlink", &["netlink"]),
@@ -92,6 +94,8 @@ const SERVER_SIDE: &[&str] = &[
     "fairness",
     "registry",
     "backup",
+    "export",
+    "offsite",
     "membership",
     "apiserver",
 ];

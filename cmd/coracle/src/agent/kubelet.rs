@@ -94,6 +94,7 @@ pub fn start(
         port: node.options.kubelet_port,
         tls: tls.into(),
         clients,
+        certificates: vec![("server", to.tls.identity.clone()), ("client", to.tls.for_peers.1.clone())],
     });
     if let Runtime::Private(private) = &mut config.runtime {
         private.proxies = node.proxies();

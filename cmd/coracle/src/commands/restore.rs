@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use backup::restore;
+use backup::{Archive, restore};
 use clap::Parser as _;
 use component_base::clock::{Clock as _, SystemClock};
 use jiff::Timestamp;
@@ -34,8 +34,12 @@ impl Steps {
 }
 
 pub fn restore_snapshot(path: &Path, data_dir: &Path) -> anyhow::Result<()> {
-    let mut steps = Steps::begin();
-    let archive = restore::open(path)?;
+    let steps = Steps::begin();
+    restore_archive((path, restore::open(path)?), data_dir, steps)
+}
+
+/// `steps` began before the snapshot was read.
+pub fn restore_archive((path, archive): (&Path, Archive), data_dir: &Path, mut steps: Steps) -> anyhow::Result<()> {
     let header = archive.header.clone();
     println!("Restoring {}, saved {} on {:?}.", path.display(), format_time(header.created), header.node);
     steps.done(&format!("checked the snapshot, {} objects at revision {}", header.objects, header.revision));

@@ -1,5 +1,7 @@
 //! `coracle snapshot`: over the API if the server runs, otherwise directly in its folder.
 
+mod source;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -11,10 +13,12 @@ use backup::keeper::snapshot_folder;
 use client::{Client, raw};
 use futures::{Stream, StreamExt as _};
 use indicatif::{ProgressBar, ProgressStyle};
+use offsite::Bucket;
 use serde_json::{Value, json};
 
+use self::source::{name_in, open_bucket};
 use crate::commands::admin;
-use crate::commands::restore::{format_time, restore_snapshot};
+use crate::commands::restore::{Steps, format_time, restore_archive};
 use crate::flags::joining::AdminOptions;
 use crate::flags::snapshots::{Output, PlaceOptions, SnapshotArguments, SnapshotCommand};
 use crate::system::identity::node_name;
@@ -23,10 +27,24 @@ pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
     let place = SnapshotPlace(arguments.place);
     match arguments.command {
         SnapshotCommand::Save { name } => place.save(&name).await,
-        SnapshotCommand::Ls { output } => place.list(output).await,
-        SnapshotCommand::Delete { names } => place.delete(&names).await,
-        SnapshotCommand::Prune { name, snapshot_retention } => place.prune(&name, snapshot_retention).await,
-        SnapshotCommand::Restore { file } => place.restore(&file),
+        SnapshotCommand::Ls { output, bucket } => place.list(output, open_bucket(&bucket)?).await,
+        SnapshotCommand::Delete { names, bucket } => place.delete(&names, open_bucket(&bucket)?).await,
+        SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
+            place.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
+        }
+        SnapshotCommand::Restore(source) => {
+            let steps = Steps::begin();
+            let (path, archive) = source::read(&source, &place.folder()).await?;
+            restore_archive((&path, archive), &place.0.data_dir, steps)
+        }
+        SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
+            let (_, archive) = source::read(&source, &place.folder()).await?;
+            let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
+            let export = export::export(&archive.state, keys, namespace.as_deref())?;
+            export.notes.iter().for_each(|note| eprintln!("note: {note}"));
+            Ok(std::io::Write::write_all(&mut std::io::stdout(), export.yaml.as_bytes())?)
+        }
+        SnapshotCommand::Keygen { file } => source::create_key(&file),
     }
 }
 
@@ -95,23 +113,40 @@ impl SnapshotPlace {
                 saved.header.revision
             );
         }
-        Ok(())
-    }
-
-    async fn list(&self, output: Output) -> anyhow::Result<()> {
-        let all = match self.request("GET", PATH, &Value::Null).await? {
-            Some(answer) => listed(&answer)?,
-            None => folder::list(&self.offline_folder()?)?,
-        };
-        match output {
-            Output::Table => print!("{}", table(&all)),
-            Output::Json => println!("{}", serde_json::to_string_pretty(&all)?),
+        if let Some(location) = answer["uploaded"].as_str() {
+            println!("{location} uploaded and read back");
         }
         Ok(())
     }
 
-    async fn delete(&self, names: &[String]) -> anyhow::Result<()> {
+    async fn list(&self, output: Output, bucket: Option<Bucket>) -> anyhow::Result<()> {
+        let mut all = match self.request("GET", PATH, &Value::Null).await? {
+            Some(answer) => listed(&answer)?,
+            // A new machine has only the bucket.
+            None if bucket.is_some() && !self.folder().exists() => Vec::new(),
+            None => folder::list(&self.offline_folder()?)?,
+        };
+        let in_bucket = async || {
+            let Some(bucket) = &bucket else { return Ok(Vec::new()) };
+            let located = |one: Listed| Listed { name: bucket.location(&one.name), ..one };
+            bucket.snapshots().await.map(|all| all.into_iter().map(located).collect())
+        };
+        // The local ones are shown in any case.
+        let outcome = in_bucket().await.map(|more| all.extend(more));
+        match output {
+            Output::Table => print!("{}", table(&all)),
+            Output::Json => println!("{}", serde_json::to_string_pretty(&all)?),
+        }
+        Ok(outcome?)
+    }
+
+    async fn delete(&self, names: &[String], bucket: Option<Bucket>) -> anyhow::Result<()> {
         for name in names {
+            if let Some((bucket, inside)) = name_in(bucket.as_ref(), name)? {
+                bucket.delete_snapshot(inside).await?;
+                println!("snapshot {name:?} deleted");
+                continue;
+            }
             folder::check_name(name)?;
             if self.request("DELETE", &format!("{PATH}/{name}"), &Value::Null).await?.is_none() {
                 folder::delete(&self.offline_folder()?, name)?;
@@ -121,20 +156,22 @@ impl SnapshotPlace {
         Ok(())
     }
 
-    async fn prune(&self, name: &str, keep: usize) -> anyhow::Result<()> {
+    async fn prune(&self, name: &str, keep: usize, bucket: Option<Bucket>) -> anyhow::Result<()> {
         let request = json!({ "name": name, "retention": keep });
         let deleted: Vec<String> = match self.request("DELETE", PATH, &request).await? {
             Some(answer) => serde_json::from_value(answer["deleted"].clone())?,
             None => folder::prune(&self.offline_folder()?, name, &node_name(self.0.node_name.as_deref())?, keep)?,
         };
         deleted.iter().for_each(|name| println!("snapshot {name:?} deleted"));
+        let Some(bucket) = bucket else { return Ok(()) };
+        let node = match self.request("GET", PATH, &Value::Null).await? {
+            Some(answer) => answer["node"].as_str().unwrap_or_default().to_owned(),
+            None => node_name(self.0.node_name.as_deref())?,
+        };
+        for name in bucket.prune(name, &node, keep).await? {
+            println!("snapshot {:?} deleted", bucket.location(&name));
+        }
         Ok(())
-    }
-
-    fn restore(&self, file: &Path) -> anyhow::Result<()> {
-        let named = self.folder().join(file);
-        let path = if !file.exists() && named.exists() { named } else { file.to_owned() };
-        restore_snapshot(&path, &self.0.data_dir)
     }
 }
 

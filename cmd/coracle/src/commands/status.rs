@@ -29,6 +29,13 @@ pub async fn run(options: &StatusOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The same report of a ready server, as JSON.
+pub async fn as_json(client: client::Client) -> Option<Value> {
+    let get = async |path| raw::send(&client, "GET", path, &Value::Null).await;
+    let (servers, store) = tokio::try_join!(get(SERVERS_PATH), get(STORE_PATH)).ok()?;
+    serde_json::to_value(Report::new(&servers, &store, true)).ok()
+}
+
 /// Removes a server from the cluster.
 pub async fn remove(options: &AdminOptions, name: &str) -> anyhow::Result<()> {
     let client = admin::connect(options).await?;

@@ -3,7 +3,7 @@
 //! all files.
 //!
 //! Servers and agents use every key that is one of their flags. Commands for administrators use only the locations of
-//! files. [`k3s`] translates the settings of other programs.
+//! files and of the bucket. [`k3s`] translates the settings of other programs.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -180,7 +180,7 @@ fn given_flags(arguments: &[OsString]) -> Vec<String> {
             "-s" => Some("server".to_owned()),
             "-t" => Some("token".to_owned()),
             "--dir" => Some("snapshot-dir".to_owned()),
-            text => long(text),
+            text => long(text).map(|flag| if flag.starts_with("s3") { format!("etcd-{flag}") } else { flag }),
         })
         .collect()
 }

@@ -12,7 +12,8 @@ use super::config_values::Setting;
 use super::k3s::{self, Translation};
 
 /// The keys that commands for administrators use, each with its flag there.
-const PLACES: [(&str, &str); 8] = [
+const PLACES: [(&str, &str); 9] = [
+    ("secrets-encryption-key-file", "secrets-encryption-key-file"),
     ("container-runtime-endpoint", "container-runtime-endpoint"),
     ("data-dir", "data-dir"),
     ("snapshot-dir", "snapshot-dir"),
@@ -76,7 +77,8 @@ impl<'a> Flags<'a> {
     }
 
     pub fn add_places(&mut self, settings: &Settings) {
-        for (key, flag) in PLACES.into_iter().rev() {
+        let of_bucket = settings.keys().map(String::as_str).filter(|key| key.starts_with("etcd-s3"));
+        for (key, flag) in PLACES.into_iter().rev().chain(of_bucket.map(|key| (key, key))) {
             if let Some((Setting::Texts(values), file)) = settings.get(key) {
                 self.assign(1, flag, values, file.display().to_string());
             }

@@ -84,6 +84,10 @@ pub struct MemberOptions {
     /// File that contains that token
     #[arg(long = "agent-token-file", value_name = "FILE", value_parser = parse_token_file, conflicts_with = "agent_token")]
     agent_token_of_file: Option<String>,
+    /// Serve the API from a copy of the store, without a vote: the majority does not depend on this server. Upgrade all
+    /// servers first
+    #[arg(long, requires = "server")]
+    pub non_voting: bool,
     /// Port for traffic between servers
     #[arg(long, value_name = "PORT", default_value_t = 2380)]
     pub peer_port: u16,

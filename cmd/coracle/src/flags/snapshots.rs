@@ -6,6 +6,8 @@ use apimachinery::cron::{CronError, Schedule};
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
 
+use super::offsite::{BucketOptions, SourceOptions};
+
 /// Scheduled snapshots of a server.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Snapshots")]
@@ -86,6 +88,7 @@ pub struct PlaceOptions {
 }
 
 #[derive(Clone, Debug, Subcommand)]
+#[allow(clippy::large_enum_variant)] // parsed once
 pub enum SnapshotCommand {
     /// Save a snapshot on the server that the kubeconfig names
     Save {
@@ -93,18 +96,22 @@ pub enum SnapshotCommand {
         #[arg(long, value_name = "NAME", default_value = "on-demand", value_parser = parse_name)]
         name: String,
     },
-    /// List the snapshots of a server
+    /// List the snapshots of a server and of its bucket
     #[command(visible_aliases = ["list", "l"])]
     Ls {
         /// Output format
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
         output: Output,
+        #[command(flatten)]
+        bucket: BucketOptions,
     },
     /// Delete snapshots
     Delete {
         /// Names from `coracle snapshot ls`
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        #[command(flatten)]
+        bucket: BucketOptions,
     },
     /// Delete all but the newest snapshots with a name prefix
     Prune {
@@ -114,10 +121,25 @@ pub enum SnapshotCommand {
         /// Number of snapshots to keep
         #[arg(long, value_name = "COUNT", default_value_t = 5)]
         snapshot_retention: usize,
+        #[command(flatten)]
+        bucket: BucketOptions,
     },
     /// Restore the cluster from a snapshot; no server may be running on this machine
-    Restore {
-        /// Snapshot file, or its name in the snapshot folder
+    Restore(SourceOptions),
+    /// Print the objects of a snapshot as YAML for kubectl apply, with the Secrets in plain text
+    Export {
+        /// Only this namespace and its objects
+        #[arg(long, short = 'n', value_name = "NAME")]
+        namespace: Option<String>,
+        /// The servers' file with keys for Secrets, if they have one
+        #[arg(long, value_name = "FILE")]
+        secrets_encryption_key_file: Option<PathBuf>,
+        #[command(flatten)]
+        source: SourceOptions,
+    },
+    /// Create a recovery key for backups in a bucket, and print its public part
+    Keygen {
+        /// New file for the secret key
         file: PathBuf,
     },
 }

@@ -31,6 +31,10 @@ pub struct VirtualAddressOptions {
     /// if that fails, another one takes it over within two seconds
     #[arg(long, value_name = "IP")]
     pub vip: Option<IpAddr>,
+    /// Spread API connections to --vip over all ready servers. These then see the address of its holder instead of the
+    /// client's
+    #[arg(long, requires = "vip")]
+    pub vip_spread: bool,
     /// Free addresses in the servers' network for Services of type LoadBalancer and for Gateways, as ranges
     /// (192.0.2.100-192.0.2.120) or CIDRs, the same on every server [default: the nodes' own addresses]
     #[arg(long, value_name = "RANGE", value_delimiter = ',', value_parser = parse_range)]

@@ -110,6 +110,7 @@ fn member_value(member: &Member, reachable: bool) -> Value {
         "name": member.name,
         "address": member.address,
         "voter": member.voter,
+        "nonVoting": member.non_voting,
         "leader": member.leader,
         "reachable": reachable,
         "silentMillis": member.silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),

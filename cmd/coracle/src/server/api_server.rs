@@ -4,20 +4,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail};
-use backup::SnapshotKeeper;
 use component_base::Shutdown;
 use registry::{Registry, ServiceOptions};
 use storage::Storage;
 use tokio::net::TcpListener;
 
-use crate::flags::{ApiOptions, NetworkOptions};
+use crate::flags::{ApiOptions, NetworkOptions, ServerOptions};
 use crate::server::admit_servers::{JoinApi, KeysApi};
 use crate::server::context::ServerContext;
 use crate::server::security::Security;
 use crate::server::snapshots::SnapshotApi;
 
-pub async fn listen(options: &ApiOptions) -> anyhow::Result<TcpListener> {
-    let address = SocketAddr::new(options.bind_address, options.https_listen_port);
+pub async fn listen(options: &ServerOptions) -> anyhow::Result<TcpListener> {
+    let address = SocketAddr::new(options.api_address(), options.api.https_listen_port);
     match component_base::listen(address).await {
         Ok(listener) => Ok(listener),
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
@@ -34,7 +33,7 @@ pub fn build(
     context: &ServerContext,
     security: &Security,
     storage: Storage,
-    snapshots: SnapshotKeeper,
+    snapshots: SnapshotApi,
     keys: KeysApi,
     accepts_servers: bool,
     has_others: bool,
@@ -73,13 +72,17 @@ pub fn build(
         kubelet_tls,
         on_pod_network,
         client_authorities: apiserver::ClientAuthorities::of(pki),
-        advertise_address: context.advertised(),
+        advertise_address: if context.options.disable_apiserver {
+            context.options.api_address()
+        } else {
+            context.advertised()
+        },
         name: context.node_name.clone(),
         one_of_several: has_others,
         secure_port: context.options.api.https_listen_port,
         service_address: *context.options.network.service_addresses().primary(),
         joining: Some(Arc::new(joining)),
-        snapshots: Some(Arc::new(SnapshotApi(snapshots))),
+        snapshots: Some(Arc::new(snapshots)),
     };
     let server = apiserver::Server::new(config, shutdown.clone());
     Ok(server.fronting(context.certificates.request_header_client().clone()))

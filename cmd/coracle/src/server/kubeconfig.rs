@@ -6,11 +6,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use anyhow::Context as _;
 use pki::{Ca, Kubeconfig, Pki, UserAuth};
 
-use crate::flags::ApiOptions;
+use crate::flags::ServerOptions;
 
-pub fn write(api: &ApiOptions, pki: &Pki) -> anyhow::Result<()> {
+pub fn write(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     let leaf = pki.admin_leaf()?;
-    let host = if api.bind_address.is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { api.bind_address };
+    let (api, address) = (&options.api, options.api_address());
+    let host = if address.is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { address };
     let text = Kubeconfig {
         server: &format!("https://{}", SocketAddr::new(host, api.https_listen_port)),
         ca_pem: &pki.roots(Ca::Server).to_pem(),

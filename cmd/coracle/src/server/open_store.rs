@@ -51,6 +51,7 @@ pub async fn open(
     }
     config.encryption = storage::Encryption { prefix: registry::SECRET_KEYS, keys: context.pki.secret_keys() };
     config.join = joining.is_some();
+    config.non_voting = options.member.non_voting;
     config.timing = options.store.timing()?;
     config.version = store_report::version();
     config.quota_bytes = options.store.store_quota;
@@ -61,7 +62,12 @@ pub async fn open(
         }
     })?;
     if let Some(joining) = joining {
-        joining.finish(&storage, &advertise).await?;
+        joining.finish(&storage, &advertise, options.member.non_voting).await?;
+    }
+    if options.member.non_voting && storage.voter_ids().contains(&storage.node_id()) {
+        tracing::warn!(
+            "this server has a vote and keeps it; for --non-voting, remove it and let it join with --resync"
+        );
     }
     Ok(storage)
 }

@@ -41,7 +41,7 @@ pub async fn reach(
     }
     let api = &context.options.api;
     tracing::info!(
-        address = %SocketAddr::new(api.bind_address, api.https_listen_port),
+        address = %SocketAddr::new(context.options.api_address(), api.https_listen_port),
         kubeconfig = %api.write_kubeconfig.display(),
         seconds = started.elapsed().as_secs_f32(),
         "the API server is ready"

@@ -1,4 +1,4 @@
-//! This server's snapshots: by schedule, and over the API for `coracle snapshot`.
+//! This server's snapshots over the API, for `coracle snapshot`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,18 +7,14 @@ use apimachinery::{ApiError, ApiResult};
 use apiserver::snapshots::{Saving as Progress, Snapshots};
 use async_trait::async_trait;
 use backup::folder::{self, Listed};
-use backup::schedule::{self, Schedule};
 use backup::{Saving, SnapshotKeeper, keeper};
-use client::recorder::{EventType, ObjectReference};
-use client::{Client, Recorder};
-use component_base::Shutdown;
 use futures::{StreamExt as _, stream};
+use offsite::Offsite;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use storage::Storage;
 use tokio::task::JoinHandle;
 
-use crate::flags::snapshots::SnapshotOptions;
 use crate::server::context::ServerContext;
 
 /// How often a client that waits for a snapshot gets its progress.
@@ -36,35 +32,9 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
     })
 }
 
-/// Saves snapshots by schedule until shutdown. `client` writes an Event on the Node when that fails.
-pub fn start_schedule(keeper: SnapshotKeeper, options: &SnapshotOptions, client: Client, shutdown: &Shutdown) {
-    if options.disable_snapshots {
-        return;
-    }
-    let cron = options.snapshot_schedule_cron.clone();
-    let schedule = Schedule {
-        next_time: move |now| cron.next(now),
-        name: options.snapshot_name.clone(),
-        retention: options.snapshot_retention,
-    };
-    let recorder = Recorder::new(client, "coracle", keeper.node(), shutdown);
-    let node = ObjectReference {
-        kind: Some("Node".to_owned()),
-        api_version: Some("v1".to_owned()),
-        name: Some(keeper.node().to_owned()),
-        // The kubelet's Events also have the node's name here.
-        uid: Some(keeper.node().to_owned()),
-        ..ObjectReference::default()
-    };
-    let stop = shutdown.clone();
-    shutdown.spawn(async move {
-        let report = |reason: &str, message: &str| recorder.event(&node, EventType::Warning, reason, message);
-        stop.race(schedule::follow(&keeper, schedule, report)).await
-    });
-}
-
 /// The API of snapshots.
-pub struct SnapshotApi(pub SnapshotKeeper);
+#[derive(Clone)]
+pub struct SnapshotApi(pub SnapshotKeeper, pub Option<Offsite>);
 
 #[derive(Deserialize)]
 struct Request {
@@ -97,9 +67,16 @@ impl Snapshots for SnapshotApi {
     async fn save(&self, request: &Value) -> ApiResult<Progress> {
         let request = parse(request)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
-        let (keeper, saving) = (self.0.clone(), Arc::<Saving>::default());
+        let (Self(keeper, offsite), saving) = (self.clone(), Arc::<Saving>::default());
         let watched = saving.clone();
-        let task = tokio::spawn(async move { keeper.save(&request.name, watched).await });
+        let task = tokio::spawn(async move {
+            let saved = keeper.save(&request.name, watched).await.map_err(api_error)?;
+            let Some(offsite) = offsite else { return Ok((saved, None)) };
+            let failed = |error| ApiError::internal(format!("{} is saved, but not uploaded: {error}", saved.name));
+            offsite.upload(keeper.folder(), &saved).await.map_err(failed)?;
+            let location = offsite.bucket.location(&saved.name);
+            Ok((saved, Some(location)))
+        });
         let place = json!({ "node": self.0.node(), "folder": self.0.folder() });
         Ok(InProgress { saving, task, place, warning }.into_stream())
     }
@@ -119,7 +96,8 @@ impl Snapshots for SnapshotApi {
 /// A snapshot that a client waits for. Dropping it cancels the snapshot.
 struct InProgress {
     saving: Arc<Saving>,
-    task: JoinHandle<Result<Listed, backup::Error>>,
+    /// Ends with the snapshot and its location in the bucket.
+    task: JoinHandle<ApiResult<(Listed, Option<String>)>>,
     /// Node and folder of the snapshot, for the last line of the response.
     place: Value,
     /// For the last line, too.
@@ -138,10 +116,11 @@ impl InProgress {
             let line = json!({ "objects": progress.objects, "written": progress.written, "checked": progress.checked });
             return (Ok(json!({ "progress": line })), Some(self));
         };
-        let saved = finished.unwrap_or_else(|panicked| Err(panicked.into())).map_err(api_error);
-        let last = saved.map(|saved| {
+        let saved = finished.unwrap_or_else(|panicked| Err(ApiError::internal(panicked)));
+        let last = saved.map(|(saved, uploaded)| {
             let mut line = std::mem::take(&mut self.place);
             line["snapshots"] = json!([saved]);
+            line["uploaded"] = json!(uploaded);
             line["warning"] = json!(self.warning);
             line
         });
@@ -164,7 +143,7 @@ mod tests {
     async fn lines(outcome: Result<Listed, backup::Error>) -> Vec<ApiResult<Value>> {
         let task = tokio::spawn(async move {
             tokio::time::sleep(PROGRESS_INTERVAL * 2 + PROGRESS_INTERVAL / 2).await;
-            outcome
+            outcome.map(|saved| (saved, None)).map_err(api_error)
         });
         let place = json!({ "folder": "/f" });
         let saving = InProgress { saving: Arc::default(), task, place, warning: Some("look out".to_owned()) };

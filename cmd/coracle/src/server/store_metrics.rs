@@ -1,4 +1,5 @@
-//! The store in the metrics. What etcd measures too has etcd's name.
+//! The store in the metrics. What etcd measures too has etcd's name. kube-prometheus drops most of those, so the
+//! ones for alerts have a second name.
 
 use std::fmt;
 
@@ -19,7 +20,10 @@ type Read = fn(&Storage) -> u64;
 /// Name, help, and how it is read.
 type Row = (&'static str, &'static str, Read);
 
-const GAUGES: [Row; 13] = [
+const GAUGES: [Row; 16] = [
+    ("coracle_store_has_leader", "Whether a leader is known.", |s| s.leader().is_some().into()),
+    ("coracle_store_voters", "Servers with a vote.", |s| s.voter_ids().len() as u64),
+    ("coracle_store_quota_bytes", "The quota; 0 for none.", |s| s.statistics().quota_bytes),
     ("etcd_server_is_leader", "Whether this server leads.", |s| (s.leader() == Some(s.node_id())).into()),
     ("coracle_store_unreachable_peers", "Servers that this one cannot reach.", |s| s.statistics().unreachable_peers),
     ("coracle_store_election_timeout_milliseconds", "The current election timeout.", |s| {
@@ -42,7 +46,9 @@ const GAUGES: [Row; 13] = [
     }),
 ];
 
-const COUNTERS: [Row; 5] = [
+const COUNTERS: [Row; 7] = [
+    ("coracle_store_leader_changes", "Leaders that took office.", |s| s.statistics().leader_changes),
+    ("coracle_store_log_failures", "Writes of the log that failed.", |s| s.statistics().log_failures),
     ("etcd_server_leader_changes_seen", "Leaders that took office.", |s| s.statistics().leader_changes),
     ("coracle_store_elections", "Elections that this server asked for.", |s| s.statistics().elections),
     ("coracle_store_log_syncs", "Syncs of the log.", |s| s.statistics().fsyncs),
@@ -51,7 +57,9 @@ const COUNTERS: [Row; 5] = [
 ];
 
 pub fn register_all(storage: &Storage) {
-    register("etcd_disk_wal_fsync_duration_seconds", "Duration of the log's syncs.", SyncTimes(storage.clone()));
+    for name in ["etcd_disk_wal_fsync_duration_seconds", "coracle_store_sync_duration_seconds"] {
+        register(name, "Duration of the log's syncs.", SyncTimes(storage.clone()));
+    }
     for (rows, is_counter) in [(&GAUGES[..], false), (&COUNTERS[..], true)] {
         for &(name, help, read) in rows {
             register(name, help, StoreMetric { storage: storage.clone(), is_counter, read });

@@ -46,6 +46,7 @@ fn member_value(member: &Member, report: Option<&StateReport>) -> Value {
             "diskProblem": report.disk_problem,
             "unready": report.unready,
             "version": report.version,
+            "warnings": report.warnings,
         });
         if let (Value::Object(value), Value::Object(statistics)) = (&mut value, statistics) {
             value.extend(statistics);

@@ -25,7 +25,7 @@ pub async fn check(options: &ServerOptions, node: &LocalNode) -> anyhow::Result<
     let flags = &options.virtual_addresses;
     flags.check(options, &node.ips).map_err(anyhow::Error::msg)?;
     let first = flags.load_balancer_addresses.first().map(|range| *range.start());
-    let Some(address) = flags.vip.or(first) else { return Ok(()) };
+    let Some(address) = flags.vip.or(first).filter(|_| !options.disable_apiserver) else { return Ok(()) };
     if !rustix::process::geteuid().is_root() {
         bail!("--vip and --load-balancer-addresses change network interfaces and need root; use sudo");
     }
@@ -52,7 +52,7 @@ impl VirtualAddresses {
         shutdown: &Shutdown,
     ) {
         let flags = &context.options.virtual_addresses;
-        if !flags.is_used() {
+        if !flags.is_used() || context.options.disable_apiserver {
             return;
         }
         let config = virtual_ip::Config {
@@ -61,6 +61,7 @@ impl VirtualAddresses {
             has_others: !storage.is_alone(),
             leads: storage.leadership(),
             server: flags.vip,
+            spread_port: flags.vip_spread.then_some(context.options.api.https_listen_port),
             pool: flags.load_balancer_addresses.clone(),
             interface: flags.vip_interface.clone(),
             informers: context.saved_informers("addresses", clients::admin(server), shutdown),

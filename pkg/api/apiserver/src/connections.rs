@@ -20,7 +20,7 @@ use crate::http::body::RequestBody;
 use crate::http::received::receive;
 use crate::requests::peer::Peer;
 use crate::requests::pipeline::{self, Patient};
-use crate::state::State;
+use crate::state::{Component, State};
 
 /// HTTP/2 flow control: room for a large list on a fast link, without letting one stream take all memory.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -75,10 +75,11 @@ struct Shared {
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
     bounds: Bounds,
+    component: Option<Component>,
 }
 
 /// Serves HTTPS on `listener` until shutdown, then waits for open requests.
-pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds) {
+pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds, component: Option<Component>) {
     let places = Places::new(bounds.connections_max);
     let shared = Arc::new(Shared {
         acceptor: TlsAcceptor::from(server.config.tls.clone()),
@@ -86,6 +87,7 @@ pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds) {
         http2: http2(),
         server: server.clone(),
         bounds,
+        component,
     });
     let connections = TaskTracker::new();
     loop {
@@ -140,10 +142,8 @@ impl Shared {
         let handshake = self.acceptor.accept(Socket::new(stream, activity.clone()));
         let Ok(Ok(stream)) = tokio::time::timeout(self.bounds.handshake, handshake).await else { return };
         let session = stream.get_ref().1;
-        let peer = Arc::new(Peer::network(
-            from.to_canonical(),
-            session.peer_certificates().map(<[_]>::to_vec).unwrap_or_default(),
-        ));
+        let certificates = session.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
+        let peer = Arc::new(Peer::network(from.to_canonical(), certificates).at(self.component));
         let is_http2 = session.alpn_protocol() == Some(b"h2");
         let (server, active, client) = (self.server.clone(), activity.clone(), peer.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {

@@ -37,5 +37,5 @@ pub use connections::Bounds;
 pub use outbound::Outbound;
 pub use server::{InProcess, Server};
 pub use state::joining::Joining;
-pub use state::{ClientAuthorities, Config, snapshots};
+pub use state::{ClientAuthorities, Component, Config, snapshots};
 pub use upkeep::SELECTOR as SERVER_LEASES;

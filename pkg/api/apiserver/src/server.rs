@@ -16,8 +16,10 @@ use crate::connections::{self, Bounds};
 use crate::http::body::{BoxError, RequestBody, ResponseBody};
 use crate::requests::peer::Peer;
 use crate::requests::pipeline;
-use crate::state::{Config, State};
+use crate::state::{Component, Config, State};
 use crate::upkeep;
+
+const COMPONENT_CONNECTIONS_MAX: usize = 100;
 
 /// A server. Clones refer to the same server.
 #[derive(Clone)]
@@ -67,8 +69,14 @@ impl Server {
 
     /// Like [`Self::serve`], with other connection limits.
     pub async fn serve_within(&self, listener: TcpListener, bounds: Bounds) -> std::io::Result<()> {
-        connections::serve(self.0.clone(), listener, bounds).await;
+        connections::serve(self.0.clone(), listener, bounds, None).await;
         Ok(())
+    }
+
+    /// Serves the metrics and the health of a component on `listener` until shutdown.
+    pub async fn serve_component(&self, listener: TcpListener, component: Component) {
+        let bounds = Bounds { connections_max: COMPONENT_CONNECTIONS_MAX, ..Bounds::default() };
+        connections::serve(self.0.clone(), listener, bounds, Some(component)).await;
     }
 }
 

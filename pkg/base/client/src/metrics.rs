@@ -1,9 +1,12 @@
 //! Metrics of clients, reflectors and work queues, with upstream's names where it has the same ones.
 
+use std::fmt::{self, Write as _};
 use std::sync::LazyLock;
+use std::time::Duration;
 
-use component_base::metrics::register;
-use prometheus_client::encoding::EncodeLabelSet;
+use component_base::metrics::{Durations, Labels, durations, register};
+use http::{Method, StatusCode};
+use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -95,4 +98,32 @@ impl Queue {
             worked: WORKED.get_or_create(&name).clone(),
         }
     }
+}
+
+static REQUESTS: LazyLock<Family<Answered, Counter>> =
+    LazyLock::new(|| register("rest_client_requests", "Requests of Coracle's own loops", Family::default()));
+static DURATIONS: LazyLock<Durations<Labels<1>>> =
+    LazyLock::new(|| durations("rest_client_request_duration_seconds", "Time until a response begins"));
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Answered {
+    method: &'static str,
+    code: Code,
+}
+
+/// `None` if no response came.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Code(Option<StatusCode>);
+
+impl EncodeLabelValue for Code {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
+        encoder.write_str(self.0.as_ref().map_or("<error>", StatusCode::as_str))
+    }
+}
+
+pub(crate) fn request(method: &Method, code: Option<StatusCode>, took: Duration) {
+    let known = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|known| *known == method.as_str());
+    let method = known.unwrap_or("other");
+    REQUESTS.get_or_create(&Answered { method, code: Code(code) }).inc();
+    DURATIONS.get_or_create(&[("verb", method)]).observe(took.as_secs_f64());
 }

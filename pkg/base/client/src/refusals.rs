@@ -29,9 +29,12 @@ where
 {
     let reporting = tower::service_fn(move |request: Request<Body>| {
         let write = (!request.method().is_safe()).then(|| (request.method().clone(), request.uri().clone()));
+        let (method, begun) = (request.method().clone(), std::time::Instant::now());
         let response = service.clone().oneshot(request);
         async move {
-            let response = response.await.map_err(Into::into)?;
+            let response = response.await.map_err(Into::<BoxError>::into);
+            metrics::request(&method, response.as_ref().ok().map(Response::status), begun.elapsed());
+            let response = response?;
             let is_refused = matches!(response.status(), StatusCode::FORBIDDEN | StatusCode::UNPROCESSABLE_ENTITY);
             let Some((method, uri)) = write.filter(|_| is_refused) else {
                 return Ok::<_, BoxError>(response.map(Either::Left));

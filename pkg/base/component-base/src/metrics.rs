@@ -2,13 +2,37 @@
 //!
 //! The encoder appends `_total` to counters: register `apiserver_request` to get `apiserver_request_total`.
 
-use std::fmt::Write as _;
+mod process;
+
+use std::fmt::{Debug, Write as _};
+use std::hash::Hash;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
-static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(|| Mutex::new(Registry::default()));
+static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(|| {
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(process::Process));
+    Mutex::new(registry)
+});
+
+/// Histograms of seconds, by labels.
+pub type Durations<L> = Family<L, Histogram, fn() -> Histogram>;
+
+/// Labels with fixed values.
+pub type Labels<const N: usize> = [(&'static str, &'static str); N];
+
+/// Registers histograms for durations from a millisecond to four minutes.
+pub fn durations<L>(name: &str, help: &str) -> Durations<L>
+where
+    L: Clone + Debug + Eq + Hash + EncodeLabelSet + Send + Sync + 'static,
+{
+    register(name, help, Durations::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 4.0, 10))))
+}
 
 /// Registers `metric` under `name` and returns it. Metrics are cheap handles, so keep a clone.
 pub fn register<M: Metric + Clone>(name: &str, help: &str, metric: M) -> M {
@@ -31,6 +55,18 @@ pub fn render() -> String {
 pub fn render_plain() -> String {
     plain(&render())
 }
+
+/// Like [`render_plain`], with only the metrics whose names are `wanted`. Components of one process are separate targets
+/// for Prometheus, and its rules would count a metric once for each target that has it.
+pub fn render_plain_of(wanted: impl Fn(&str) -> bool) -> String {
+    let all = render_plain();
+    let name_of = |line: &'_ str| line.strip_prefix("# ").map_or(0, |_| "# HELP ".len());
+    all.split_inclusive('\n').filter(|line| wanted(&line[name_of(line)..])).collect()
+}
+
+/// `/metrics/slis` of a component without checks of its own.
+pub const PING_SLI: &str = "# HELP kubernetes_healthcheck Result of a health check\n# TYPE kubernetes_healthcheck gauge\n\
+    kubernetes_healthcheck{name=\"ping\",type=\"healthz\"} 1\n";
 
 fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
@@ -69,5 +105,15 @@ mod tests {
         let want = "# HELP a_b_total Some text.\n# TYPE a_b_total counter\na_b_total{x=\"# TYPE\"} 1\n# HELP g G.\n\
                     # TYPE g gauge\ng 2\n# HELP u U.\n# TYPE u untyped\nu 3\n";
         assert_eq!(plain(open), want);
+    }
+
+    #[test]
+    fn a_part_of_the_metrics_describes_the_process() {
+        let text = render_plain_of(|name| name.starts_with("process_"));
+        let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
+        assert!(value("process_resident_memory_bytes") > Some(1e5), "{text}");
+        assert!(value("process_start_time_seconds") > Some(1.7e9) && value("process_open_fds") >= Some(3.0), "{text}");
+        assert!(text.contains("# TYPE process_cpu_seconds_total counter\n") && !text.contains("build_info"), "{text}");
+        assert!(render_plain().contains("kubernetes_build_info{git_version=\"v1.37.0+coracle"));
     }
 }

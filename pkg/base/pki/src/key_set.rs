@@ -14,6 +14,7 @@
 //! | `leaf-epoch`, `admin-epoch` | The generation at which servers renewed their certificates, and revoked the administrator's |
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,7 @@ use crate::file::{certificates_pem, to_pem};
 use crate::inspect::pem_blocks;
 use crate::key::KeyPair;
 use crate::secrets::SecretKey;
+use crate::secrets::SecretKeys;
 use crate::tls::certs_from_pem;
 
 /// The authorities of a cluster.
@@ -68,6 +70,15 @@ impl std::fmt::Debug for KeySet {
 }
 
 impl KeySet {
+    /// The keys for Secrets among the shared files of a cluster. `key_file` is the administrator's file, if the cluster had one.
+    pub fn secret_keys_in(files: &[(String, String)], key_file: Option<&Path>) -> Result<SecretKeys, Error> {
+        let own = key_file.map(SecretKey::read_file).transpose()?.unwrap_or_default();
+        let ((active, others), keys) =
+            (Self(files.iter().cloned().collect()).secret_keys(&own)?, SecretKeys::default());
+        keys.set(active, others);
+        Ok(keys)
+    }
+
     pub(crate) fn required_names() -> impl Iterator<Item = String> {
         Ca::ALL
             .into_iter()

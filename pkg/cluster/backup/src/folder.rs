@@ -30,6 +30,18 @@ pub struct Listed {
     pub problem: Option<String>,
 }
 
+impl Listed {
+    /// The time in its name, if this node saved it as `name`.
+    fn time_as(&self, name: &str, node: &str) -> Option<u64> {
+        self.name.strip_prefix(&format!("{name}-{node}-"))?.parse().ok()
+    }
+
+    /// Whether this node saved it as `name`.
+    pub fn is_of(&self, name: &str, node: &str) -> bool {
+        self.time_as(name, node).is_some()
+    }
+}
+
 /// Checks a snapshot's name, or the beginning of one.
 pub fn check_name(name: &str) -> Result<(), Error> {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
@@ -154,10 +166,8 @@ pub fn delete(folder: &Path, name: &str) -> Result<(), Error> {
 /// Deletes the oldest snapshots that this node saved as `name` until `keep` are left. Returns the deleted ones.
 pub fn prune(folder: &Path, name: &str, node: &str, keep: usize) -> Result<Vec<String>, Error> {
     check_name(name)?;
-    let prefix = format!("{name}-{node}-");
-    let time = |listed: &Listed| listed.name.strip_prefix(&prefix)?.parse::<u64>().ok();
     let mut ours: Vec<(u64, String)> =
-        list(folder)?.iter().filter_map(|listed| Some((time(listed)?, listed.name.clone()))).collect();
+        list(folder)?.iter().filter_map(|listed| Some((listed.time_as(name, node)?, listed.name.clone()))).collect();
     ours.sort();
     ours.truncate(ours.len().saturating_sub(keep));
     for (_, name) in &ours {

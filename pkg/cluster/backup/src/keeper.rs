@@ -12,10 +12,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use storage::{Integrity, Storage};
+use tokio::sync::watch;
 
-use crate::archive::{Contents, Header};
+use crate::archive::{Contents, Files, Header};
 use crate::error::Error;
 use crate::folder::{self, Listed};
+use crate::health::Health;
 use crate::restore;
 use crate::saving::Saving;
 
@@ -70,6 +72,8 @@ struct Inner {
     source: Source,
     /// Only one snapshot is saved at a time.
     saving: tokio::sync::Mutex<()>,
+    saved: watch::Sender<()>,
+    health: Health,
 }
 
 impl SnapshotKeeper {
@@ -79,7 +83,12 @@ impl SnapshotKeeper {
             drop(SAVES.get_or_create(&Outcome { outcome }));
         }
         LazyLock::force(&SAVED_AT);
-        Self(Arc::new(Inner { source, saving: tokio::sync::Mutex::default() }))
+        Self(Arc::new(Inner {
+            source,
+            saving: Default::default(),
+            saved: Default::default(),
+            health: Health::default(),
+        }))
     }
 
     /// The name of this machine's node.
@@ -90,6 +99,24 @@ impl SnapshotKeeper {
     /// The folder for snapshots.
     pub fn folder(&self) -> &Path {
         &self.0.source.folder
+    }
+
+    pub fn storage(&self) -> &Storage {
+        &self.0.source.storage
+    }
+
+    pub fn health(&self) -> &Health {
+        &self.0.health
+    }
+
+    /// Changes with each saved snapshot.
+    pub fn saves(&self) -> watch::Receiver<()> {
+        self.0.saved.subscribe()
+    }
+
+    /// The present keys and the token, as a snapshot would have them.
+    pub fn files(&self) -> Result<Files, Error> {
+        self.0.source.files()
     }
 
     /// Checks that the state is worth saving. Returns a warning if it may be wrong, and an error if it is known to be.
@@ -113,6 +140,7 @@ impl SnapshotKeeper {
         SAVES.get_or_create(&Outcome { outcome }).inc();
         match &saved {
             Ok(Listed { name, size, header, .. }) => {
+                self.0.saved.send_replace(());
                 SAVED_AT.set(i64::try_from(header.created).unwrap_or(i64::MAX));
                 tracing::info!(name, bytes = size, revision = header.revision, "saved a snapshot");
             }
@@ -168,11 +196,17 @@ impl SnapshotKeeper {
 }
 
 impl Source {
-    /// The whole cluster at this moment. The state is shared with the running store, not copied.
-    fn contents(&self) -> Result<Contents, Error> {
+    fn files(&self) -> Result<Files, Error> {
         let mut files = self.pki.shared_files();
         let token = std::fs::read_to_string(&self.token).map_err(Error::io(&self.token))?;
         files.push((restore::TOKEN.to_owned(), token));
+        Ok(files)
+    }
+
+    /// The whole cluster at this moment. The state is shared with the running store, not copied.
+    fn contents(&self) -> Result<Contents, Error> {
+        // The time comes last, so that the state has no later change.
+        let (state, files) = (self.storage.state(), self.files()?);
         let header = Header {
             version: component_base::version::KUBERNETES.to_owned(),
             node: self.node.clone(),
@@ -182,7 +216,7 @@ impl Source {
             settings: self.settings.clone(),
             ..Header::default()
         };
-        Ok(Contents { header, files, state: self.storage.state() })
+        Ok(Contents { header, files, state })
     }
 }
 

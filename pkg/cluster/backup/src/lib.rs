@@ -9,13 +9,15 @@
 //! Nothing is overwritten: one atomic step moves the old folder aside and the new one into its place.
 //!
 //! It must not know HTTP, flags, or what an object means. Start reading at [`archive`], then [`folder`] and
-//! [`restore`]; [`keeper`] saves the snapshots of a running server.
+//! [`restore`]; [`keeper`] saves the snapshots of a running server, and [`replay`] moves one on to a later moment.
 
 pub mod archive;
 mod error;
 pub mod folder;
+pub mod health;
 pub mod keeper;
 mod place;
+pub mod replay;
 pub mod restore;
 pub mod revision;
 mod saving;
@@ -23,5 +25,6 @@ pub mod schedule;
 
 pub use archive::{Archive, ArchiveError, Contents, Header};
 pub use error::Error;
+pub use health::Health;
 pub use keeper::SnapshotKeeper;
 pub use saving::{Progress, Saving};

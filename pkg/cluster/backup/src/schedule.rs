@@ -11,6 +11,7 @@ use crate::keeper::SnapshotKeeper;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// When snapshots are saved, and how many are kept.
+#[derive(Clone)]
 pub struct Schedule<N> {
     /// Returns the next time after the given one.
     pub next_time: N,
@@ -36,14 +37,20 @@ pub async fn follow(
             tokio::time::sleep(left.unsigned_abs().min(CHECK_INTERVAL)).await;
             continue;
         }
-        if let Err((reason, message)) = save_and_prune(keeper, &schedule.name, schedule.retention).await {
-            report(reason, &message);
-        }
+        save_now(keeper, &schedule, &report).await;
         match (schedule.next_time)(Timestamp::now()) {
             Some(next) => due = next,
             None => return std::future::pending().await,
         }
     }
+}
+
+/// Saves a snapshot of the schedule at once. Returns true if that worked.
+pub async fn save_now<N>(keeper: &SnapshotKeeper, schedule: &Schedule<N>, report: &impl Fn(&str, &str)) -> bool {
+    let failure = save_and_prune(keeper, &schedule.name, schedule.retention).await.err();
+    failure.iter().for_each(|(reason, message)| report(reason, message));
+    keeper.health().set("snapshot", failure.as_ref().map(|(_, message)| message.clone()));
+    failure.is_none()
 }
 
 async fn save_and_prune(keeper: &SnapshotKeeper, name: &str, retention: usize) -> Result<(), (&'static str, String)> {

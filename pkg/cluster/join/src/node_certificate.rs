@@ -1,17 +1,27 @@
 //! Certificates of a node without a server beside it: requested over the API, kept on disk, renewed before they expire.
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use client::{Client, Informers, Scope};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
+use component_base::metrics::register;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use kube::api::{Api, ObjectMeta, PostParams};
 use pki::{KeyPair, Leaf, Sans, SignerName};
+use prometheus_client::metrics::gauge::Gauge;
 
 use crate::error::Error;
+
+// Gauges, because the encoder would append `_total` to counters.
+static CLIENT_FAILURES: LazyLock<Gauge> = LazyLock::new(|| {
+    register("kubelet_certificate_manager_client_expiration_renew_errors", "Failed renewals", Gauge::default())
+});
+static SERVING_FAILURES: LazyLock<Gauge> =
+    LazyLock::new(|| register("kubelet_server_expiration_renew_errors", "Failed renewals", Gauge::default()));
 
 /// How long to wait until a request is approved or denied.
 const DECISION_LIMIT: Duration = Duration::from_secs(60);
@@ -87,6 +97,10 @@ impl NodeCertificate {
         renewed: impl Fn(&Leaf) -> Result<(), Error>,
         shutdown: Shutdown,
     ) -> Result<(), Error> {
+        let failures = match self.signer {
+            SignerName::KubeletServing => &*SERVING_FAILURES,
+            _ => &*CLIENT_FAILURES,
+        };
         loop {
             if shutdown.race(tokio::time::sleep(until_renewal(&current.cert))).await.is_none() {
                 return Ok(());
@@ -98,6 +112,7 @@ impl NodeCertificate {
                     current = leaf;
                 }
                 Err(error) => {
+                    failures.inc();
                     tracing::warn!(
                         certificate = self.file,
                         error = error.to_string(),

@@ -69,8 +69,8 @@ impl JoiningServer {
     }
 
     /// Asks to become a member that others reach at `address`, and waits until the store has caught up.
-    pub async fn finish(self, storage: &Storage, address: &str) -> Result<(), StartError> {
-        let Err(error) = self.become_member(storage, address).await else { return Ok(()) };
+    pub async fn finish(self, storage: &Storage, address: &str, non_voting: bool) -> Result<(), StartError> {
+        let Err(error) = self.become_member(storage, address, non_voting).await else { return Ok(()) };
         // A cluster that was in contact with this member may count on it, unless it has removed it.
         let unknown = storage.cluster_id().is_none() || storage.is_removed();
         storage.shutdown().await;
@@ -80,8 +80,8 @@ impl JoiningServer {
         Err(error)
     }
 
-    async fn become_member(&self, storage: &Storage, address: &str) -> Result<(), StartError> {
-        let request = MemberRequest { id: storage.node_id(), address: address.to_owned() };
+    async fn become_member(&self, storage: &Storage, address: &str, non_voting: bool) -> Result<(), StartError> {
+        let request = MemberRequest { id: storage.node_id(), address: address.to_owned(), non_voting };
         match (self.request_membership)(request.clone()).await {
             Ok(()) => tracing::info!("the cluster accepted this server; catching up"),
             // The cluster may be waiting for this very server.

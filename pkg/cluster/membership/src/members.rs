@@ -63,15 +63,18 @@ impl Members {
 
     /// Makes the server `name` a member, if it can be reached.
     pub async fn add(&self, name: &str, request: &MemberRequest) -> Result<(), Error> {
-        let MemberRequest { id, address } = request;
+        let MemberRequest { id, address, non_voting } = request;
         if !accepts_connections(address, JOINING_SERVER_TIMEOUT).await {
             return Err(Error::Refused(format!(
                 "the joining server cannot be reached at {address}: does a firewall block that port (--peer-port), or is \
                  the address wrong (--node-ip, --advertise-address)?"
             )));
         }
+        if *non_voting {
+            return Ok(self.storage.add_non_voting(*id, name, address).await?);
+        }
         self.storage.add_member(*id, name, address).await?;
-        warn_if_even(self.storage.members().await.len());
+        warn_if_even(self.storage.members().await.iter().filter(|member| !member.non_voting).count());
         Ok(())
     }
 

@@ -1,8 +1,9 @@
-//! Objects that servers add to their cluster: those in the [`manifests`] folder, and [`runtime_classes`] for the runtimes
-//! that nodes have.
+//! Objects that servers add to their cluster: those in the [`manifests`] folder, [`runtime_classes`] for the runtimes
+//! that nodes have, and [`metrics_services`] for monitoring.
 //!
-//! It uses the API only through the client. Every server runs both loops.
+//! It uses the API only through the client.
 
 mod files;
 pub mod manifests;
+pub mod metrics_services;
 pub mod runtime_classes;

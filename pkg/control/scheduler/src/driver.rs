@@ -197,6 +197,7 @@ impl Driver {
             }
             let Some(scheduler) = self.schedulers.get_mut(&pod.spec.scheduler_name) else { continue };
             let started = Instant::now();
+            self.queue.begin(&key, started);
             let choosing = choice::choose_node(scheduler, &self.extenders, &pod, &mut self.cluster);
             let Some(outcome) = self.shutdown.race(choosing).await else { return false };
             metrics::ALGORITHM_SECONDS.observe(started.elapsed().as_secs_f64());
@@ -257,7 +258,7 @@ impl Driver {
     /// Writes the binding, as soon as a slot is free.
     fn write_binding(&self, key: ObjectKey, pod: Arc<Pod>, node: String, permit: Option<OwnedSemaphorePermit>) {
         let (writer, reports, places) = (self.writer.clone(), self.reports.clone(), self.bindings.clone());
-        let extenders = self.extenders.clone();
+        let (extenders, begun) = (self.extenders.clone(), self.queue.begun(&key));
         metrics::BINDING.inc();
         self.shutdown.spawn(async move {
             let permit = slot(permit, places).await;
@@ -266,7 +267,7 @@ impl Driver {
                 None => writer.bind(&pod, &node).await.map_err(|error| error.to_string()),
             };
             metrics::BINDING.dec();
-            metrics::attempt(if outcome.is_ok() { "scheduled" } else { "error" });
+            metrics::attempt(if outcome.is_ok() { "scheduled" } else { "error" }, begun);
             if let Err(error) = outcome {
                 // The receiver lives until shutdown, after which there is nothing left to do.
                 let _ = reports.send(Report::Failed { key, pod, error }).await;

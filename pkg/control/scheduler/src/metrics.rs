@@ -1,8 +1,9 @@
 //! Metrics under upstream's names.
 
 use std::sync::LazyLock;
+use std::time::Instant;
 
-use component_base::metrics::register;
+use component_base::metrics::{Durations, durations, register};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -30,6 +31,27 @@ pub static ALGORITHM_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
 pub static BINDING: LazyLock<Gauge> =
     LazyLock::new(|| register("scheduler_goroutines", "Bindings under way", Gauge::default()));
 
-pub fn attempt(result: &'static str) {
+static ATTEMPT_SECONDS: LazyLock<Durations<Outcome>> = LazyLock::new(|| {
+    durations("scheduler_scheduling_attempt_duration_seconds", "Time to find a node and to bind the pod")
+});
+
+static POD_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
+    let histogram = Histogram::new(exponential_buckets(0.01, 2.0, 20));
+    register("scheduler_pod_scheduling_sli_duration_seconds", "Time from the first attempt to the binding", histogram)
+});
+
+/// When the first and the latest attempt to schedule a pod began.
+#[derive(Clone, Copy, Debug)]
+pub struct Begun {
+    pub first: Instant,
+    pub latest: Instant,
+}
+
+pub fn attempt(result: &'static str, begun: Option<Begun>) {
     ATTEMPTS.get_or_create(&Outcome { result }).inc();
+    let Some(Begun { first, latest }) = begun else { return };
+    ATTEMPT_SECONDS.get_or_create(&Outcome { result }).observe(latest.elapsed().as_secs_f64());
+    if result == "scheduled" {
+        POD_SECONDS.observe(first.elapsed().as_secs_f64());
+    }
 }

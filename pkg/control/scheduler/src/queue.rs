@@ -12,6 +12,7 @@ use client::ObjectKey;
 
 use crate::configuration::Backoff;
 use crate::events::{Events, Wakes};
+use crate::metrics::Begun;
 use crate::types::Pod;
 
 /// A pod is retried after this time even without an event, in case one was misjudged.
@@ -24,6 +25,7 @@ type ReadyKey = (Reverse<i32>, u64);
 struct Waiting {
     pod: Arc<Pod>,
     attempts: u32,
+    begun: Option<Begun>,
     /// The position among pods of equal priority: assigned on arrival and kept across attempts.
     order: u64,
     state: State,
@@ -90,7 +92,7 @@ impl SchedulingQueue {
                 if let Some(group) = group {
                     self.groups.entry(group).or_default().insert(self.arrivals, key.clone());
                 }
-                let waiting = Waiting { pod, attempts: 0, order: self.arrivals, state: State::Gated };
+                let waiting = Waiting { pod, attempts: 0, begun: None, order: self.arrivals, state: State::Gated };
                 self.pods.insert(key.clone(), waiting);
                 if !gated {
                     self.make_ready(&key);
@@ -151,6 +153,17 @@ impl SchedulingQueue {
         waiting.attempts += 1;
         self.in_flight.insert(key.clone());
         Some(waiting.pod.clone())
+    }
+
+    /// Notes the time of an attempt, for the metrics.
+    pub fn begin(&mut self, key: &ObjectKey, now: Instant) {
+        if let Some(waiting) = self.pods.get_mut(key) {
+            waiting.begun = Some(Begun { first: waiting.begun.map_or(now, |begun| begun.first), latest: now });
+        }
+    }
+
+    pub fn begun(&self, key: &ObjectKey) -> Option<Begun> {
+        self.pods.get(key)?.begun
     }
 
     /// Takes the next pod to schedule. It stays known until it is removed or [`Self::failed`].

@@ -23,6 +23,7 @@ mod office;
 mod place;
 mod schedule;
 mod speaker;
+mod spread;
 
 use std::io;
 use std::net::IpAddr;
@@ -57,6 +58,8 @@ pub struct Config {
     pub leads: watch::Receiver<bool>,
     /// The virtual address of the API servers.
     pub server: Option<IpAddr>,
+    /// Connections to this port of that address go to all ready servers in turn.
+    pub spread_port: Option<u16>,
     /// The addresses for Services and Gateways; empty without a pool.
     pub pool: Vec<AddressRange>,
     /// The network interface; by default the one whose network contains the addresses.
@@ -99,7 +102,13 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let failed = |source| Error::Packets { interface: link.name.clone(), source };
     let neighbours = Neighbours::open(&link, mac).map_err(failed)?;
     let own = Heartbeat { addresses: place::own_addresses(&netlink, &link).await?, ..Heartbeat::new(mac, first) };
+    let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
+        let forwards = spread::forward(address);
+        forwards.inspect_err(|error| tracing::error!(%error, "cannot forward packets; ignoring --vip-spread")).ok()?;
+        Some(spread::Spread::new(address, port))
+    });
     let speaker = Speaker {
+        spread,
         link: &link,
         neighbours: &neighbours,
         // Every server reads them, so that a successor knows them at once.

@@ -15,6 +15,7 @@ use crate::holders::Holders;
 use crate::neighbours::{Message, Neighbours};
 use crate::office::Office;
 use crate::schedule::{Answers, LIFETIME};
+use crate::spread::Spread;
 use crate::{Config, handover};
 
 const RENEWAL: Duration = Duration::from_secs(1);
@@ -38,6 +39,7 @@ pub struct Speaker<'a> {
     pub holders: Option<Holders>,
     pub election: Election,
     pub office: Office<'a>,
+    pub spread: Option<Spread>,
 }
 
 impl Speaker<'_> {
@@ -110,6 +112,9 @@ impl Speaker<'_> {
             if client::should_log("heartbeat on the link") {
                 tracing::warn!(interface = self.link.name, %error, "cannot send heartbeats for the virtual addresses");
             }
+        }
+        if let Some(spread) = &mut self.spread {
+            spread.follow(&own, self.election.living().copied().collect::<Vec<_>>().iter()).await;
         }
         self.config.can_hand_over.send_replace(self.election.can_hand_over());
         Ok(is_informed)

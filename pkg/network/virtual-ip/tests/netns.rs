@@ -76,6 +76,7 @@ impl Server {
                     can_hand_over: watch::Sender::default(),
                     has_others: true,
                     leads: receiver,
+                    spread_port: None,
                     server,
                     pool: if server.is_none() { pool() } else { Vec::new() },
                     interface: None,

@@ -1,7 +1,7 @@
 //! The client of a real container runtime.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hyper_util::rt::TokioIo;
@@ -71,16 +71,21 @@ impl Remote {
     }
 }
 
-/// Runs one call with a deadline and unwraps its response.
+/// Runs one call with a deadline and unwraps its response. `operation` is its name in the metrics.
 pub(crate) async fn call<T>(
+    operation: &'static str,
     limit: Duration,
     answer: impl Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T> {
-    match tokio::time::timeout(limit, answer).await {
+    let begun = Instant::now();
+    let outcome = match tokio::time::timeout(limit, answer).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(status.into()),
         Err(_) => Err(Error::DeadlineExceeded(limit)),
-    }
+    };
+    let has_failed = outcome.as_ref().is_err_and(|error: &Error| !error.is_not_found());
+    crate::metrics::count(operation, begun.elapsed(), has_failed);
+    outcome
 }
 
 /// For stopping and removing: if the object no longer exists, the call has succeeded.
@@ -99,42 +104,44 @@ fn missing(what: &str) -> Error {
 #[async_trait]
 impl RuntimeService for Remote {
     async fn version(&self) -> Result<v1::VersionResponse> {
-        call(CALL_TIMEOUT, self.runtime().version(v1::VersionRequest { version: "0.1.0".into() })).await
+        call("version", CALL_TIMEOUT, self.runtime().version(v1::VersionRequest { version: "0.1.0".into() })).await
     }
 
     async fn status(&self) -> Result<v1::StatusResponse> {
-        call(CALL_TIMEOUT, self.runtime().status(v1::StatusRequest { verbose: false })).await
+        call("status", CALL_TIMEOUT, self.runtime().status(v1::StatusRequest { verbose: false })).await
     }
 
     async fn update_pod_cidr(&self, pod_cidr: &str) -> Result<()> {
         let network_config = Some(v1::NetworkConfig { pod_cidr: pod_cidr.to_owned() });
         let request = v1::UpdateRuntimeConfigRequest { runtime_config: Some(v1::RuntimeConfig { network_config }) };
-        call(CALL_TIMEOUT, self.runtime().update_runtime_config(request)).await.map(drop)
+        call("update_runtime_config", CALL_TIMEOUT, self.runtime().update_runtime_config(request)).await.map(drop)
     }
 
     async fn run_pod_sandbox(&self, config: v1::PodSandboxConfig, handler: &str) -> Result<String> {
         let request = v1::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
-        Ok(call(SANDBOX_TIMEOUT, self.runtime().run_pod_sandbox(request)).await?.pod_sandbox_id)
+        Ok(call("run_podsandbox", SANDBOX_TIMEOUT, self.runtime().run_pod_sandbox(request)).await?.pod_sandbox_id)
     }
 
     async fn stop_pod_sandbox(&self, id: &str) -> Result<()> {
         let request = v1::StopPodSandboxRequest { pod_sandbox_id: id.to_owned() };
-        gone_is_fine(call(SANDBOX_TIMEOUT, self.runtime().stop_pod_sandbox(request)).await)
+        gone_is_fine(call("stop_podsandbox", SANDBOX_TIMEOUT, self.runtime().stop_pod_sandbox(request)).await)
     }
 
     async fn remove_pod_sandbox(&self, id: &str) -> Result<()> {
         let request = v1::RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() };
-        gone_is_fine(call(SANDBOX_TIMEOUT, self.runtime().remove_pod_sandbox(request)).await)
+        gone_is_fine(call("remove_podsandbox", SANDBOX_TIMEOUT, self.runtime().remove_pod_sandbox(request)).await)
     }
 
     async fn pod_sandbox_status(&self, id: &str) -> Result<v1::PodSandboxStatus> {
         let request = v1::PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
-        let answer = call(CALL_TIMEOUT, self.runtime().pod_sandbox_status(request)).await?;
+        let answer = call("podsandbox_status", CALL_TIMEOUT, self.runtime().pod_sandbox_status(request)).await?;
         answer.status.ok_or_else(|| missing("sandbox status"))
     }
 
     async fn list_pod_sandboxes(&self, filter: Option<v1::PodSandboxFilter>) -> Result<Vec<v1::PodSandbox>> {
-        Ok(call(CALL_TIMEOUT, self.runtime().list_pod_sandbox(v1::ListPodSandboxRequest { filter })).await?.items)
+        Ok(call("list_podsandbox", CALL_TIMEOUT, self.runtime().list_pod_sandbox(v1::ListPodSandboxRequest { filter }))
+            .await?
+            .items)
     }
 
     async fn create_container(
@@ -148,33 +155,37 @@ impl RuntimeService for Remote {
             config: Some(config),
             sandbox_config: Some(sandbox_config),
         };
-        Ok(call(SANDBOX_TIMEOUT, self.runtime().create_container(request)).await?.container_id)
+        Ok(call("create_container", SANDBOX_TIMEOUT, self.runtime().create_container(request)).await?.container_id)
     }
 
     async fn start_container(&self, id: &str) -> Result<()> {
         let request = v1::StartContainerRequest { container_id: id.to_owned() };
-        call(CALL_TIMEOUT, self.runtime().start_container(request)).await.map(drop)
+        call("start_container", CALL_TIMEOUT, self.runtime().start_container(request)).await.map(drop)
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<()> {
         // Rounded up: less would cut the grace period short.
         let timeout = i64::try_from(grace.as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
         let request = v1::StopContainerRequest { container_id: id.to_owned(), timeout };
-        gone_is_fine(call(grace.saturating_add(CALL_TIMEOUT), self.runtime().stop_container(request)).await)
+        gone_is_fine(
+            call("stop_container", grace.saturating_add(CALL_TIMEOUT), self.runtime().stop_container(request)).await,
+        )
     }
 
     async fn remove_container(&self, id: &str) -> Result<()> {
         let request = v1::RemoveContainerRequest { container_id: id.to_owned() };
-        gone_is_fine(call(CALL_TIMEOUT, self.runtime().remove_container(request)).await)
+        gone_is_fine(call("remove_container", CALL_TIMEOUT, self.runtime().remove_container(request)).await)
     }
 
     async fn list_containers(&self, filter: Option<v1::ContainerFilter>) -> Result<Vec<v1::Container>> {
-        Ok(call(CALL_TIMEOUT, self.runtime().list_containers(v1::ListContainersRequest { filter })).await?.containers)
+        Ok(call("list_containers", CALL_TIMEOUT, self.runtime().list_containers(v1::ListContainersRequest { filter }))
+            .await?
+            .containers)
     }
 
     async fn container_status(&self, id: &str) -> Result<v1::ContainerStatus> {
         let request = v1::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
-        let answer = call(CALL_TIMEOUT, self.runtime().container_status(request)).await?;
+        let answer = call("container_status", CALL_TIMEOUT, self.runtime().container_status(request)).await?;
         answer.status.ok_or_else(|| missing("container status"))
     }
 
@@ -184,12 +195,12 @@ impl RuntimeService for Remote {
             linux: Some(resources),
             ..Default::default()
         };
-        call(CALL_TIMEOUT, self.runtime().update_container_resources(request)).await.map(drop)
+        call("update_container", CALL_TIMEOUT, self.runtime().update_container_resources(request)).await.map(drop)
     }
 
     async fn reopen_container_log(&self, id: &str) -> Result<()> {
         let request = v1::ReopenContainerLogRequest { container_id: id.to_owned() };
-        call(CALL_TIMEOUT, self.runtime().reopen_container_log(request)).await.map(drop)
+        call("reopen_container_log", CALL_TIMEOUT, self.runtime().reopen_container_log(request)).await.map(drop)
     }
 
     async fn exec_sync(&self, id: &str, cmd: Vec<String>, timeout: Duration) -> Result<ExecOutput> {
@@ -197,25 +208,25 @@ impl RuntimeService for Remote {
         let request = v1::ExecSyncRequest { container_id: id.to_owned(), cmd, timeout: seconds };
         // The runtime's own timeout fires first; ours catches a runtime that hangs.
         let limit = timeout.saturating_add(Duration::from_secs(10));
-        let answer = call(limit, self.runtime().exec_sync(request)).await?;
+        let answer = call("exec_sync", limit, self.runtime().exec_sync(request)).await?;
         Ok(ExecOutput { stdout: answer.stdout, stderr: answer.stderr, exit_code: answer.exit_code })
     }
 
     async fn exec(&self, request: v1::ExecRequest) -> Result<String> {
-        Ok(call(CALL_TIMEOUT, self.runtime().exec(request)).await?.url)
+        Ok(call("exec", CALL_TIMEOUT, self.runtime().exec(request)).await?.url)
     }
 
     async fn attach(&self, request: v1::AttachRequest) -> Result<String> {
-        Ok(call(CALL_TIMEOUT, self.runtime().attach(request)).await?.url)
+        Ok(call("attach", CALL_TIMEOUT, self.runtime().attach(request)).await?.url)
     }
 
     async fn port_forward(&self, request: v1::PortForwardRequest) -> Result<String> {
-        Ok(call(CALL_TIMEOUT, self.runtime().port_forward(request)).await?.url)
+        Ok(call("port_forward", CALL_TIMEOUT, self.runtime().port_forward(request)).await?.url)
     }
 
     async fn list_container_stats(&self) -> Result<Vec<v1::ContainerStats>> {
         let request = v1::ListContainerStatsRequest { filter: None };
-        Ok(call(CALL_TIMEOUT, self.runtime().list_container_stats(request)).await?.stats)
+        Ok(call("list_container_stats", CALL_TIMEOUT, self.runtime().list_container_stats(request)).await?.stats)
     }
 
     async fn events(&self) -> Result<EventStream> {
@@ -229,12 +240,14 @@ impl RuntimeService for Remote {
 #[async_trait]
 impl ImageService for Remote {
     async fn list_images(&self) -> Result<Vec<v1::Image>> {
-        Ok(call(CALL_TIMEOUT, self.images().list_images(v1::ListImagesRequest { filter: None })).await?.images)
+        Ok(call("list_images", CALL_TIMEOUT, self.images().list_images(v1::ListImagesRequest { filter: None }))
+            .await?
+            .images)
     }
 
     async fn image_status(&self, image: &str) -> Result<Option<v1::Image>> {
         let request = v1::ImageStatusRequest { image: Some(image_spec(image)), verbose: false };
-        Ok(call(CALL_TIMEOUT, self.images().image_status(request)).await?.image)
+        Ok(call("image_status", CALL_TIMEOUT, self.images().image_status(request)).await?.image)
     }
 
     async fn pull_image(
@@ -244,16 +257,18 @@ impl ImageService for Remote {
         sandbox_config: Option<v1::PodSandboxConfig>,
     ) -> Result<String> {
         let request = v1::PullImageRequest { image: Some(image_spec(image)), auth, sandbox_config };
-        Ok(call(PULL_TIMEOUT, self.images().pull_image(request)).await?.image_ref)
+        Ok(call("pull_image", PULL_TIMEOUT, self.images().pull_image(request)).await?.image_ref)
     }
 
     async fn remove_image(&self, image: &str) -> Result<()> {
         let request = v1::RemoveImageRequest { image: Some(image_spec(image)) };
-        gone_is_fine(call(CALL_TIMEOUT, self.images().remove_image(request)).await)
+        gone_is_fine(call("remove_image", CALL_TIMEOUT, self.images().remove_image(request)).await)
     }
 
     async fn image_fs_info(&self) -> Result<Vec<v1::FilesystemUsage>> {
-        Ok(call(CALL_TIMEOUT, self.images().image_fs_info(v1::ImageFsInfoRequest {})).await?.image_filesystems)
+        Ok(call("image_fs_info", CALL_TIMEOUT, self.images().image_fs_info(v1::ImageFsInfoRequest {}))
+            .await?
+            .image_filesystems)
     }
 }
 

@@ -9,7 +9,8 @@ pub mod containerd;
 pub mod error;
 pub mod events;
 pub mod fake;
-pub mod service;
+pub mod metrics;
+mod service;
 pub mod setup;
 
 pub use client::Remote;

@@ -25,10 +25,10 @@ impl Remote {
     /// Prefers CRI's `RuntimeConfig`, which containerd has since 2.0, and takes the rest from containerd's own
     /// configuration.
     pub async fn setup(&self) -> Result<Setup> {
-        let answer = call(LIMIT, self.runtime().status(v1::StatusRequest { verbose: true })).await?;
+        let answer = call("status", LIMIT, self.runtime().status(v1::StatusRequest { verbose: true })).await?;
         let mut setup = answer.info.get("config").map(|text| of_containerd(text)).unwrap_or_default();
         // Older versions answer that the call is unknown.
-        let driver = call(LIMIT, self.runtime().runtime_config(v1::RuntimeConfigRequest {})).await;
+        let driver = call("runtime_config", LIMIT, self.runtime().runtime_config(v1::RuntimeConfigRequest {})).await;
         if let Ok(v1::RuntimeConfigResponse { linux: Some(linux) }) = driver {
             setup.systemd_cgroups = Some(linux.cgroup_driver() == v1::CgroupDriver::Systemd);
         }

@@ -118,6 +118,8 @@ pub struct Server {
     /// Requests, but does not require, client certificates of the cluster's client CA.
     pub tls: Arc<rustls::ServerConfig>,
     pub clients: pki::ClientVerifier,
+    /// The node's `server` and `client` certificates, for the metrics.
+    pub certificates: Vec<(&'static str, pki::Identity)>,
 }
 
 /// Intervals; the defaults are upstream's.

@@ -23,6 +23,8 @@ mod storage;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The longest grace period of an evicted pod.
 const GRACE: Duration = Duration::from_secs(10);
+/// How long an evicted pod may take to end after its grace period.
+const STOP_PATIENCE: Duration = Duration::from_secs(30);
 const CRITICAL: i32 = 2_000_000_000;
 
 /// Measures all signals. One that cannot be measured does not count.
@@ -80,6 +82,11 @@ async fn evict_one(kubelet: &Arc<Kubelet>, Due { shortage, is_soft }: Due) {
     let grace =
         Some(kubelet.config.eviction.max_pod_grace).filter(|grace| is_soft && !grace.is_zero()).unwrap_or(GRACE);
     evict(kubelet, &pod, PodFailure::disruption(EVICTED, message(&pod, shortage, used)), grace);
+    crate::metrics::count_eviction(shortage.signal.name());
+    // The pod keeps its share until it has ended, and the next check would evict another one for that.
+    if let Some(ended) = kubelet.ended(pod.uid()) {
+        let _ = tokio::time::timeout(grace + STOP_PATIENCE, ended.cancelled()).await;
+    }
 }
 
 fn evict(kubelet: &Kubelet, pod: &Pod, failure: PodFailure, grace: Duration) {

@@ -152,7 +152,10 @@ impl Worker {
             let stop = self.stop.clone();
             let span = tracing::debug_span!("sync_pod", pod = desired.pod.describe());
             // A pod that is deleted while it starts must not wait for the start.
-            match stop.run_until_cancelled(self.sync(&desired.pod).instrument(span)).await {
+            let (is_first, begun) = (!self.admitted, Instant::now());
+            let outcome = stop.run_until_cancelled(self.sync(&desired.pod).instrument(span)).await;
+            crate::metrics::pod_sync(is_first, begun.elapsed());
+            match outcome {
                 None => {
                     interrupted = true;
                     break;
@@ -233,6 +236,7 @@ impl Worker {
         };
         let status = crate::status::generate(pod, &inputs);
         crate::metrics::count_terminations(&self.status, &status);
+        crate::metrics::measure_start(&self.status, &status);
         self.status = status;
         self.kubelet.statuses.set(pod, self.status.clone());
     }

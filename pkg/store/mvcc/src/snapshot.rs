@@ -79,7 +79,22 @@ pub struct SnapshotBuilder {
     map: Map,
 }
 
+impl From<Snapshot> for SnapshotBuilder {
+    fn from(state: Snapshot) -> Self {
+        Self { map: state.map }
+    }
+}
+
 impl SnapshotBuilder {
+    /// Like [`Self::push`], for a record that is shared.
+    pub fn share(&mut self, record: Arc<Record>) {
+        self.map.insert(record);
+    }
+
+    pub fn remove(&mut self, key: &[u8]) {
+        self.map.remove(key);
+    }
+
     /// Adds a record, replacing an earlier one with the same key.
     pub fn push(&mut self, record: Record) {
         self.map.insert(Arc::new(record));

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use crate::core::Core;
 use crate::members::Change;
 use crate::peer::Member;
+use crate::types::PeerNode;
 
 const LOOK: Duration = Duration::from_millis(200);
 /// How many entries a learner may lag behind when it is promoted to voter.
@@ -44,7 +45,7 @@ impl Default for Patience {
 }
 
 /// Does the background duties for as long as it is polled. `own` is this member's name and address, if it has peers.
-pub(crate) async fn take_care(core: Arc<Core>, own: Option<(String, String)>, patience: Patience) {
+pub(crate) async fn take_care(core: Arc<Core>, own: Option<PeerNode>, patience: Patience) {
     let mut metrics = core.raft.server_metrics();
     let mut state =
         State { core, own, patience, voted: false, announced: None, learners: BTreeMap::new(), joint_since: None };
@@ -74,9 +75,9 @@ pub(crate) async fn take_care(core: Arc<Core>, own: Option<(String, String)>, pa
 
 struct State {
     core: Arc<Core>,
-    own: Option<(String, String)>,
+    own: Option<PeerNode>,
     patience: Patience,
-    /// Whether this member has ever been a voter.
+    /// Whether this member has ever been a voter, or a member for good without a vote.
     voted: bool,
     /// When this member last tried to announce its address.
     announced: Option<Instant>,
@@ -89,7 +90,7 @@ impl State {
     /// A member that sees its own removal stops asking for votes, so nobody else would tell it. Membership lists from
     /// before it joined do not contain it either, which is no removal.
     fn look_for_itself(&mut self) {
-        self.voted |= self.core.votes();
+        self.voted |= self.core.votes() || self.core.is_non_voting();
         if self.voted && self.core.listed().is_none() {
             self.core.identity.note_removed();
         }
@@ -105,8 +106,9 @@ impl State {
         }
         self.finish_half_done().await;
         let newest = members.iter().find(|member| member.leader).and_then(|member| member.matched).unwrap_or(0);
-        self.learners.retain(|id, _| members.iter().any(|member| member.id == *id && !member.voter));
-        for learner in members.iter().filter(|member| !member.voter) {
+        let learners = members.iter().filter(|member| !member.voter && !member.non_voting);
+        self.learners.retain(|id, _| learners.clone().any(|member| member.id == *id));
+        for learner in learners {
             let since = *self.learners.entry(learner.id).or_insert_with(Instant::now);
             self.tend_learner(learner, since, newest).await;
         }
@@ -178,9 +180,11 @@ impl State {
 
     /// Announces this member's name and address if the group has others. Returns true if it has to be tried again.
     async fn announce(&mut self) -> bool {
-        let Some((name, address)) = &self.own else { return false };
+        let Some(own) = &self.own else { return false };
+        let own = PeerNode { non_voting: own.non_voting && !self.core.votes(), ..own.clone() };
+        let PeerNode { name, address, .. } = &own;
         let id = self.core.identity.id();
-        let known = self.core.nodes().get(&id).map(|node| node.name == *name && node.address == *address);
+        let known = self.core.nodes().get(&id).map(|node| *node == own);
         if known != Some(false) || self.core.identity.is_removed() {
             return false;
         }
@@ -188,7 +192,7 @@ impl State {
             return true;
         }
         self.announced = Some(Instant::now());
-        let change = Change::Add { id, name: name.clone(), address: address.clone() };
+        let change = Change::Add { id, node: own.clone() };
         // The leader cannot reach this member before it knows the address, so this member has to find the leader.
         match self.core.change_anywhere(change).await {
             Ok(()) => tracing::info!(name, address, "announced the address"),

@@ -18,6 +18,8 @@ pub struct Config {
     pub peers: Option<PeerConfig>,
     /// A member without data waits to be added to a group instead of forming its own.
     pub join: bool,
+    /// This member wants no vote. One that has a vote already keeps it.
+    pub non_voting: bool,
     /// How much history the store keeps.
     pub limits: mvcc::Limits,
     /// Log bytes after which a checkpoint is written.
@@ -52,6 +54,7 @@ impl Config {
             data_dir: data_dir.into(),
             peers: None,
             join: false,
+            non_voting: false,
             limits: mvcc::Limits::default(),
             checkpoint_bytes: 16 << 20,
             entries_kept: 256,

@@ -70,6 +70,7 @@ pub(crate) struct Core {
     pub(crate) version: String,
     /// Why this member's server does not serve clients.
     pub(crate) unready: Mutex<Option<String>>,
+    pub(crate) warnings: Mutex<Vec<String>>,
     /// Answers messages for the program around the store.
     pub(crate) answerer: Mutex<Option<Answerer>>,
 }
@@ -122,6 +123,7 @@ impl Core {
             leader_changes: AtomicU64::new(0),
             version: config.version.clone(),
             answerer: Mutex::default(),
+            warnings: Mutex::default(),
             unready: Mutex::new(Some("is starting".to_owned())),
         })
     }
@@ -173,6 +175,14 @@ impl Core {
         let metrics = metrics.borrow_watched();
         let groups = metrics.committed_membership_config.membership().get_joint_config();
         !groups.is_empty() && groups.iter().all(|voters| voters.contains(&self.identity.id()))
+    }
+
+    /// Whether the members have agreed that this one stays without a vote.
+    pub(crate) fn is_non_voting(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let own = metrics.committed_membership_config.membership().get_node(&self.identity.id());
+        own.is_some_and(|own| own.non_voting)
     }
 
     /// The leader, as far as this member knows.

@@ -97,6 +97,7 @@ impl Core {
             disk_problem: self.log.problem().or_else(|| self.machine.problem()),
             unready: self.unready.lock().clone(),
             version: Some(self.version.clone()),
+            warnings: self.warnings.lock().clone(),
             behind: false,
         }
     }
@@ -201,6 +202,7 @@ mod tests {
             name,
             address: String::new(),
             voter: true,
+            non_voting: false,
             leader: id == 1,
             silent: None,
             silent_max: Member::SILENT_MAX,

@@ -300,6 +300,7 @@ impl State {
         let before = std::mem::replace(&mut self.membership, membership);
         // A learner that was removed may try again.
         self.removed.extend(before.voter_ids());
+        self.removed.extend(before.nodes().filter(|(_, node)| node.non_voting).map(|(id, _)| *id));
         for (id, _) in self.membership.nodes() {
             self.removed.remove(id);
         }

@@ -29,7 +29,7 @@ const NAME_MAX: usize = 253;
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     /// Adds a member, or changes the name or address of an existing one.
-    Add { id: u64, name: String, address: String },
+    Add { id: u64, node: PeerNode },
     /// Removes a member.
     Remove { id: u64 },
 }
@@ -51,6 +51,7 @@ impl Core {
                 name: node.name.clone(),
                 address: node.address.clone(),
                 voter: voters.contains(id),
+                non_voting: node.non_voting,
                 leader: metrics.current_leader == Some(*id),
                 silent: if leads && !own {
                     heard.map(|at| at.into_inner().elapsed())
@@ -118,7 +119,9 @@ impl Core {
     async fn change_there(&self, link: &Arc<Link>, change: Change) -> Result<(), ProposeError> {
         use proto::change_request::Change as Sent;
         let change = match change {
-            Change::Add { id, name, address } => Sent::Add(proto::Addition { id, name, address }),
+            Change::Add { id, node: PeerNode { name, address, non_voting } } => {
+                Sent::Add(proto::Addition { id, name, address, non_voting })
+            }
             Change::Remove { id } => Sent::Remove(id),
         };
         let mut client = link.client().await.map_err(not_sent)?;
@@ -138,7 +141,7 @@ impl Core {
         let _one_at_a_time = self.changing.lock().await;
         self.list_is_newest().await?;
         match change {
-            Change::Add { id, name, address } => self.add(id, PeerNode { name, address }).await,
+            Change::Add { id, node } => self.add(id, node).await,
             Change::Remove { id } => self.remove(id).await,
         }
     }
@@ -147,7 +150,8 @@ impl Core {
         check_names(&node)?;
         let members = self.members_here();
         if let Some(there) = members.iter().find(|member| member.id == id) {
-            if there.name == node.name && there.address == node.address {
+            let node = PeerNode { non_voting: node.non_voting && !there.voter, ..node };
+            if (&there.name, &there.address, there.non_voting) == (&node.name, &node.address, node.non_voting) {
                 return Ok(());
             }
             let other = members.iter().find(|member| member.id != id && member.name == node.name);
@@ -170,7 +174,7 @@ impl Core {
     /// Removes the member `there`, whose name a new member at `address` wants, if it is dead. A non-voter with the same
     /// address is an earlier attempt of the same server to join.
     async fn give_way(&self, there: &Member, address: &str) -> Result<(), ProposeError> {
-        let earlier = !there.voter && there.address == address;
+        let earlier = !there.voter && !there.non_voting && there.address == address;
         let led_long = self.leads_since.lock().is_some_and(|since| since.elapsed() > GIVES_WAY_AFTER);
         let dead = there.silent.map_or(led_long, |silent| silent > GIVES_WAY_AFTER.max(there.silent_max));
         if !earlier && (!dead || there.leader) {

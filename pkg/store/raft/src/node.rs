@@ -28,6 +28,7 @@ use crate::peer::{Dial, Links, Member, Peers, Tcp};
 use crate::serving::{Server, Service};
 use crate::start::{become_ready, form, load, not_ready, start_raft};
 use crate::timing::Timeouts;
+use crate::types::PeerNode;
 use crate::types::TypeConfig;
 use crate::watchman::{Integrity, StateReport};
 
@@ -145,12 +146,12 @@ impl Node {
         self.core.nodes().into_keys().collect()
     }
 
-    /// Returns when this member votes, knows its leader, and has applied every write that was acknowledged before the
+    /// Returns when this member votes if it is to, knows its leader, and has applied every write that was acknowledged before the
     /// call.
     pub async fn ready(&self, within: Duration) -> Result<(), ProposeError> {
         let ready = async {
             loop {
-                if self.core.is_full_voter() && self.core.read_barrier().await.is_ok() {
+                if (self.core.is_full_voter() || self.core.is_non_voting()) && self.core.read_barrier().await.is_ok() {
                     return Ok(());
                 }
                 if self.is_removed() {
@@ -175,7 +176,19 @@ impl Node {
     /// For an existing member this changes name and address. If another member has the name, that one is removed if it
     /// has been silent for 5 s; otherwise the request is [refused](ProposeError::Membership).
     pub async fn add_member(&self, id: u64, name: &str, address: &str) -> Result<(), ProposeError> {
-        self.core.change(Change::Add { id, name: name.to_owned(), address: address.to_owned() }).await
+        let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: false };
+        self.core.change(Change::Add { id, node }).await
+    }
+
+    /// Like [`Self::add_member`], for a member that is never promoted, and stays when it is silent.
+    pub async fn add_non_voting(&self, id: u64, name: &str, address: &str) -> Result<(), ProposeError> {
+        let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: true };
+        self.core.change(Change::Add { id, node }).await
+    }
+
+    /// The members that vote or will, as far as this one knows.
+    pub fn voter_ids(&self) -> Vec<u64> {
+        self.core.nodes().into_iter().filter(|(_, node)| !node.non_voting).map(|(id, _)| id).collect()
     }
 
     /// Removes a member for good; it can return only with an empty data directory, as a new member. Refused if the
@@ -265,6 +278,11 @@ impl Node {
     /// Sets [`StateReport::unready`]. A member begins with "is starting".
     pub fn set_unready(&self, reason: Option<&str>) {
         *self.core.unready.lock() = reason.map(str::to_owned);
+    }
+
+    /// Sets [`StateReport::warnings`].
+    pub fn set_warnings(&self, warnings: Vec<String>) {
+        *self.core.warnings.lock() = warnings;
     }
 
     /// Sets the function that answers [`Self::ask`] on this member, until it stops.
@@ -394,7 +412,11 @@ impl Node {
     }
 
     fn look_after(&self, config: &Config, patience: Patience) {
-        let own = config.peers.as_ref().map(|peers| (peers.name.clone(), peers.advertise.clone()));
+        let own = config.peers.as_ref().map(|peers| PeerNode {
+            name: peers.name.clone(),
+            address: peers.advertise.clone(),
+            non_voting: config.non_voting,
+        });
         let care = tokio::spawn(take_care(self.core.clone(), own, patience));
         let watch = tokio::spawn(keep_watch(self.core.clone(), config.compare_every));
         let timers = tokio::spawn(run_timers(self.core.clone()));

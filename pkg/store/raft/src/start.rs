@@ -70,6 +70,7 @@ pub(crate) async fn form(raft: &Raft<TypeConfig, Machine>, id: u64, config: &Con
     let own = config.peers.as_ref().map_or_else(PeerNode::default, |peers| PeerNode {
         name: peers.name.clone(),
         address: peers.advertise.clone(),
+        non_voting: false,
     });
     raft.initialize(BTreeMap::from([(id, own)])).await.map_err(|error| error.to_string())
 }

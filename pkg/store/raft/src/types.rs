@@ -29,18 +29,23 @@ pub(crate) type IoFlushed = openraft::storage::IOFlushed<TypeConfig>;
 
 /// A member as the group knows it.
 ///
-/// Serialized as one string: the address, then a space and the name. Members of single servers from before names were
+/// Serialized as one string: the address, then a space and the name, then [`NON_VOTING`] if that applies. Members of single servers from before names were
 /// introduced are read as just an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerNode {
     pub(crate) name: String,
     pub(crate) address: String,
+    /// It follows the log for good, and is never promoted.
+    pub(crate) non_voting: bool,
 }
+
+const NON_VOTING: &str = " non-voting";
 
 impl Serialize for PeerNode {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.name.as_str() {
             "" => serializer.serialize_str(&self.address),
+            name if self.non_voting => serializer.collect_str(&format_args!("{} {name}{NON_VOTING}", self.address)),
             name => serializer.collect_str(&format_args!("{} {name}", self.address)),
         }
     }
@@ -50,7 +55,8 @@ impl<'de> Deserialize<'de> for PeerNode {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let (address, name) = text.split_once(' ').unwrap_or((&text, ""));
-        Ok(Self { name: name.to_owned(), address: address.to_owned() })
+        let (name, non_voting) = name.strip_suffix(NON_VOTING).map_or((name, false), |name| (name, true));
+        Ok(Self { name: name.to_owned(), address: address.to_owned(), non_voting })
     }
 }
 
@@ -112,10 +118,10 @@ mod tests {
     fn a_member_from_before_there_were_names_is_read() {
         let old = postcard::to_allocvec(&openraft::impls::BasicNode::new("10.0.0.1:6444")).unwrap();
         let read: PeerNode = postcard::from_bytes(&old).unwrap();
-        assert_eq!(read, PeerNode { name: String::new(), address: "10.0.0.1:6444".to_owned() });
+        assert_eq!(read, PeerNode { name: String::new(), address: "10.0.0.1:6444".to_owned(), non_voting: false });
         assert_eq!(postcard::to_allocvec(&read).unwrap(), old);
         for (name, address) in [("a", "b:1"), ("a", ""), ("", "")] {
-            let node = PeerNode { name: name.to_owned(), address: address.to_owned() };
+            let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: false };
             let bytes = postcard::to_allocvec(&node).unwrap();
             assert_eq!(postcard::from_bytes::<PeerNode>(&bytes).unwrap(), node);
         }

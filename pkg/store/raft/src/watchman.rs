@@ -82,6 +82,8 @@ pub struct StateReport {
     pub unready: Option<String>,
     /// Its program's version. Earlier versions report neither this nor the two fields before.
     pub version: Option<String>,
+    /// Problems of its server that do not affect clients, such as a failed backup.
+    pub warnings: Vec<String>,
     /// It has applied all entries that the asker had, but is at an older revision.
     pub(crate) behind: bool,
 }

@@ -50,7 +50,7 @@ impl Encryption {
 
     /// The object of a record. If that cannot be decrypted, its body is no JSON: clients must get an error, not an empty
     /// or missing object.
-    pub(crate) fn open(&self, record: Arc<Record>) -> StoredObject {
+    pub fn open(&self, record: Arc<Record>) -> StoredObject {
         let Some(text) = encrypted(&record) else { return StoredObject::new(record) };
         let plain = self.keys.decrypt(record.key(), text).inspect_err(|error| {
             tracing::error!(key = %String::from_utf8_lossy(record.key()), error = error.to_string(), "cannot decrypt a stored object");

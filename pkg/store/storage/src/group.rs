@@ -112,6 +112,26 @@ impl Storage {
         self.node().add_member(id, name, address).await.map_err(changed)
     }
 
+    /// Like [`Self::add_member`], for a server that never gets a vote.
+    pub async fn add_non_voting(&self, id: u64, name: &str, address: &str) -> Result<(), StorageError> {
+        self.node().add_non_voting(id, name, address).await.map_err(changed)
+    }
+
+    /// The servers that vote or will, as far as this one knows.
+    pub fn voter_ids(&self) -> Vec<u64> {
+        self.node().voter_ids()
+    }
+
+    /// Sets what this server reports as [`StateReport::warnings`](crate::StateReport::warnings).
+    pub fn set_warnings(&self, warnings: Vec<String>) {
+        self.node().set_warnings(warnings);
+    }
+
+    /// The stored changes of all keys after a revision, for backups.
+    pub fn changes(&self, after: u64) -> Result<mvcc::Watcher, mvcc::OutOfRange> {
+        self.store().watch(b"/", after)
+    }
+
     /// Removes a server for good; works on any server. Refused if the others would not be a majority, or if there are
     /// no others.
     pub async fn remove_member(&self, id: u64) -> Result<(), StorageError> {

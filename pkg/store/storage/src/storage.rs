@@ -34,6 +34,8 @@ pub struct Config {
     pub peers: Option<PeerConfig>,
     /// A store without data waits to be added to a group instead of forming its own.
     pub join: bool,
+    /// This server wants no vote.
+    pub non_voting: bool,
     /// Memory limit for the objects and their history, in bytes; 0 for no limit.
     pub quota_bytes: u64,
     /// Keys with one of these prefixes may still be written beyond the limit, within a reserve.
@@ -59,6 +61,7 @@ impl Config {
             checkpoint_bytes: 16 << 20,
             peers: None,
             join: false,
+            non_voting: false,
             quota_bytes: 0,
             quota_exempt: Vec::new(),
             timing: Timing::default(),
@@ -175,6 +178,7 @@ impl Storage {
         }
         node.peers = config.peers;
         node.join = config.join;
+        node.non_voting = config.non_voting;
         node.timing = config.timing;
         node.version = config.version;
         node.quota_bytes = config.quota_bytes;

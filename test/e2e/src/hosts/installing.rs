@@ -94,9 +94,13 @@ spec: {type: NodePort, selector: {app: everything}, ports: [{port: 80, targetPor
 
 /// Packs a release archive in the folder `dist`. Returns its checksum and name.
 pub(super) fn pack(dist: &Path) -> anyhow::Result<String> {
+    pack_program(dist, &binary())
+}
+
+pub(super) fn pack_program(dist: &Path, program: &Path) -> anyhow::Result<String> {
     let mut pack = Command::new(repository().join("hack/dist"));
     pack.args(["--only", "archive"]);
-    pack.args(["--output".as_ref(), dist.as_os_str(), "--binary".as_ref(), binary().as_os_str()]);
+    pack.args(["--output".as_ref(), dist.as_os_str(), "--binary".as_ref(), program.as_os_str()]);
     let output = pack.output().context("hack/dist")?;
     ensure!(output.status.success(), "hack/dist: {}", String::from_utf8_lossy(&output.stderr));
     crate::host::shell(&format!("find {} -name *.sha256 -exec cat {{}} +", dist.display()))

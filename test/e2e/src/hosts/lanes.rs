@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 
-use super::scenarios::{ALL, Scenario};
+use super::scenarios::{ALL, FLEET, Scenario};
 use crate::{Report, host};
 
 /// Variable with the scenario that a process runs.
@@ -27,6 +27,8 @@ pub fn run(words: &[String]) -> anyhow::Result<usize> {
     };
     let mut chosen: Vec<&'static str> = ALL.iter().map(|(name, _)| *name).collect();
     chosen.retain(|name| filters.is_empty() || filters.iter().any(|filter| name.contains(filter)));
+    let is_named = |name: &&str| filters.iter().any(|filter| filter.starts_with("fleet_") && name.starts_with(filter));
+    chosen.extend(FLEET.iter().map(|(name, _)| *name).filter(is_named));
     ensure!(!chosen.is_empty(), "no scenario of several hosts is named like {filters:?}");
     let (left, report) = (Mutex::new(chosen.into_iter()), Mutex::new(Report::default()));
     std::thread::scope(|scope| {
@@ -66,5 +68,5 @@ fn run_apart(name: &str, lane: usize) -> anyhow::Result<()> {
 /// Returns the scenario that this process runs, if any.
 pub fn only() -> Option<(&'static str, Scenario)> {
     let name = std::env::var(ONLY).ok()?;
-    ALL.iter().find(|(known, _)| *known == name).copied()
+    ALL.iter().chain(FLEET).find(|(known, _)| *known == name).copied()
 }

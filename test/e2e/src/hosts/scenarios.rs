@@ -49,6 +49,16 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("pods_end_in_order_with_the_machine", life::the_machine_goes_down),
     ("the_manual_is_followed", manual::followed),
     ("installed_killed_and_uninstalled", installing::installed_and_removed),
+    ("five_servers_lose_two", super::topologies::five),
+    ("a_small_server_gives_a_majority", super::topologies::store_only),
+];
+
+/// These need other servers, and run only if they are named: see `test/cluster/fleet`.
+pub const FLEET: &[(&str, Scenario)] = &[
+    ("fleet_comes_from_one_file", super::fleet::applied),
+    ("fleet_returns_from_a_bucket", super::offsite::restored),
+    ("fleet_is_monitored", super::monitoring::alerts),
+    ("fleet_is_behind_a_balancer", super::topologies::balancers),
 ];
 
 const READY: Duration = Duration::from_secs(90);

@@ -230,6 +230,10 @@ fn memory(k: &Kubectl) -> anyhow::Result<()> {
         })?;
         ensure!(failures == 0, "the API failed {failures} requests");
     }
+    let phase = "get pod large -o jsonpath={.status.phase}";
+    k.until(LIMIT, phase, |phase| phase == "Failed")?;
+    let evicted = k.run("get events --field-selector reason=Evicted -o jsonpath={..involvedObject.name}")?;
+    ensure!(evicted.split(' ').all(|pod| ["greedy", "large"].contains(&pod)), "evicted: {evicted}");
     k.run("exec old -- true").map(drop)
 }
 

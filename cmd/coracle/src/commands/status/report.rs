@@ -41,7 +41,16 @@ fn text(value: &Value) -> Option<String> {
     value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
+fn role_of(member: &Value) -> &'static str {
+    let roles = [("leader", "leader"), ("voter", "voter"), ("nonVoting", "non-voting")];
+    roles.into_iter().find(|(field, _)| member[*field] == true).map_or("learner", |(_, role)| role)
+}
+
 impl Server {
+    fn votes(&self) -> bool {
+        matches!(self.role, "leader" | "voter")
+    }
+
     /// `doubt` is why the server may be unready although its own report is fine.
     fn new(member: &Value, store: &Value, doubt: Option<&str>) -> Self {
         let own = items(&store["members"]).find(|own| own["name"] == member["name"]).unwrap_or(&Value::Null);
@@ -54,7 +63,7 @@ impl Server {
         Self {
             name: text(&member["name"]).unwrap_or_else(|| "(this server)".to_owned()),
             address: text(&member["address"]).unwrap_or_else(|| "-".to_owned()),
-            role: ["leader", "voter"].into_iter().find(|role| member[*role] == true).unwrap_or("learner"),
+            role: role_of(member),
             version: text(&own["version"]),
             lag: newest.zip(own["applied"].as_u64()).map(|(newest, applied)| newest - applied),
             ready: fault.is_none(),
@@ -73,23 +82,27 @@ impl Report {
             && voters().filter(|member| member["reachable"] == true).count() >= majority;
         let doubt = |member: &Value| match () {
             () if !has_leader => Some("waits for a majority"),
-            () if member["voter"] != true => Some("is joining"),
+            () if role_of(member) == "learner" => Some("is joining"),
             () if member["reachable"] != true => Some("does not answer the leader"),
             () if member["id"] == group["answeredBy"] && !ready => Some("fails /readyz"),
             () => None,
         };
         let mut servers: Vec<_> =
             items(&group["members"]).map(|member| Server::new(member, store, doubt(member))).collect();
-        let serving = servers.iter().filter(|server| server.ready).count();
+        let serving = servers.iter().filter(|server| server.ready && server.votes()).count();
         let mut problems: Vec<_> = items(&group["warnings"]).filter_map(text).collect();
         if !has_leader {
             problems.push(format!("there is no leader: nothing can be written until {majority} servers work together"));
         }
         for server in &mut servers {
-            server.may_stop = serving - usize::from(server.ready) >= majority;
+            server.may_stop = serving - usize::from(server.ready && server.votes()) >= majority;
             if !server.ready {
                 problems.push(format!("{}: {}", server.name, server.state));
             }
+        }
+        for own in items(&store["members"]) {
+            let name = own["name"].as_str().unwrap_or_default();
+            problems.extend(items(&own["warnings"]).filter_map(text).map(|warning| format!("{name}: {warning}")));
         }
         Self { servers, may_stop_one: serving > majority, problems }
     }
@@ -108,7 +121,7 @@ impl fmt::Display for Report {
             (false, false) => writeln!(f, "Only {} may be stopped: writes need all others.", spare.join(", "))?,
             (false, true) => writeln!(f, "No server can be spared: writes need a majority.")?,
         }
-        let voters = self.servers.iter().filter(|server| server.role != "learner").count();
+        let voters = self.servers.iter().filter(|server| server.votes()).count();
         if voters > 0 && voters % 2 == 0 {
             let fewer = voters - 1;
             writeln!(
@@ -170,5 +183,15 @@ mod tests {
         let (mut group, store) = answers(&["a", "b"]);
         group["members"][1]["reachable"] = json!(false);
         assert!(Report::new(&group, &store, false).problems[0].starts_with("there is no leader"));
+    }
+
+    #[test]
+    fn a_server_without_a_vote_does_not_count_and_a_warning_is_a_problem() {
+        let (mut group, mut store) = answers(&["a", "b", "c"]);
+        (group["members"][2]["voter"], group["members"][2]["nonVoting"]) = (json!(false), json!(true));
+        store["members"][1]["warnings"] = json!(["the upload failed"]);
+        let report = Report::new(&group, &store, true);
+        assert_eq!(report.problems, ["b: the upload failed"]);
+        assert!(report.to_string().contains("Only c may be stopped") && report.servers[1].ready, "{report}");
     }
 }

@@ -60,7 +60,7 @@ pub async fn slis(context: &Context<'_>) -> Response {
     respond::typed(HeaderValue::from_static(PLAIN_METRICS), text)
 }
 
-const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(super) const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The store counts as not ready after this time, which is longer than an election.
 const STORE_LIMIT: Duration = Duration::from_secs(3);

@@ -8,12 +8,16 @@ use apimachinery::UserInfo;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
+use crate::state::Component;
+
 /// A certificate is verified again after this time.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
 pub struct Peer {
     /// `None` for a caller in this process.
     address: Option<IpAddr>,
+    /// The owner of the port, unless it is the API's.
+    component: Option<Component>,
     certificates: Vec<CertificateDer<'static>>,
     user: Mutex<Option<(Arc<UserInfo>, Instant)>>,
 }
@@ -21,11 +25,19 @@ pub struct Peer {
 impl Peer {
     /// A caller in this process, which may state its user.
     pub fn in_process() -> Self {
-        Self { address: None, certificates: Vec::new(), user: Mutex::new(None) }
+        Self { address: None, component: None, certificates: Vec::new(), user: Mutex::new(None) }
     }
 
     pub fn network(address: IpAddr, certificates: Vec<CertificateDer<'static>>) -> Self {
-        Self { address: Some(address), certificates, user: Mutex::new(None) }
+        Self { address: Some(address), component: None, certificates, user: Mutex::new(None) }
+    }
+
+    pub fn at(self, component: Option<Component>) -> Self {
+        Self { component, ..self }
+    }
+
+    pub fn component(&self) -> Option<Component> {
+        self.component
     }
 
     pub fn is_in_process(&self) -> bool {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use fairness::{Flow, Ticket};
 use futures::FutureExt as _;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Request};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use registry::Found;
@@ -24,8 +24,8 @@ use crate::http::body::RequestBody;
 use crate::http::path::RequestInfo;
 use crate::http::query::Query;
 use crate::http::respond::{self, Response};
-use crate::nonresource::joining;
-use crate::state::{Context, State, attributes_of};
+use crate::nonresource::{components, joining};
+use crate::state::{Context, State, attributes_of, metrics};
 
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
@@ -72,7 +72,10 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
             let work = AssertUnwindSafe(work).catch_unwind();
             match limit {
                 None => work.await,
-                Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Ok(Err(limits::overdue()))),
+                Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+                    server.metrics.terminated(&served, 504);
+                    Ok(Err(limits::overdue()))
+                }),
             }
         }
         Err(error) => Ok(Err(error)),
@@ -92,6 +95,9 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     if let Some(flow) = admitted.flow.get() {
         response.headers_mut().insert(FLOW_SCHEMA, uid(&flow.schema_uid));
         response.headers_mut().insert(PRIORITY_LEVEL, uid(&flow.level_uid));
+    }
+    if response.status() == StatusCode::TOO_MANY_REQUESTS && admitted.ticket.get().is_none() {
+        server.metrics.terminated(&served, 429);
     }
     if patient {
         response.extensions_mut().insert(Patient);
@@ -162,7 +168,10 @@ async fn run<'a>(
     let decision = server.config.authorizer.authorize(&attributes);
     context.trail.iter().for_each(|trail| auditing::note_decision(trail, &decision));
     decision.require(&attributes)?;
-    isolation::serve(&context, body).await
+    match peer.component() {
+        Some(component) => components::serve(&context, component),
+        None => isolation::serve(&context, body).await,
+    }
 }
 
 /// Waits for a seat. Callers in this process have no `patience` and wait as long as necessary.
@@ -205,6 +214,7 @@ async fn authenticate(server: &State, parts: &Parts, peer: &Peer) -> ApiResult<A
     let user = user?.ok_or_else(auth::authn::unauthorized)?;
     if bare && user.name != "system:anonymous" {
         peer.remember(user.clone());
+        peer.certificates().iter().take(1).for_each(|certificate| metrics::count_certificate(certificate));
     }
     Ok(user)
 }

@@ -65,3 +65,10 @@ impl ClientAuthorities {
         Self { clients: pki.client_verifier(), request_header: pki.roots(pki::Ca::RequestHeader) }
     }
 }
+
+/// A part of the server that has a port of its own for metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Component {
+    Scheduler,
+    ControllerManager,
+}

@@ -108,6 +108,7 @@ type Durations = Family<Endpoint, Histogram, fn() -> Histogram>;
 #[derive(Clone)]
 pub struct Metrics {
     requests: Family<Answered, Counter>,
+    terminations: Family<Answered, Counter>,
     durations: Durations,
     read_only: Gauge,
     mutating: Gauge,
@@ -118,18 +119,44 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
     let in_flight: Family<KindLabels, Gauge> =
         register("apiserver_current_inflight_requests", "Requests in execution.", Family::default());
     let kind = |request_kind| in_flight.get_or_create_owned(&KindLabels { request_kind });
+    let help = "How long requests took, without long-running ones.";
+    let durations = Family::new_with_constructor(duration_buckets as fn() -> Histogram);
+    // Upstream leaves the time in queues and webhooks out of this one.
+    register("apiserver_request_sli_duration_seconds", help, durations.clone());
     Metrics {
+        terminations: register("apiserver_request_terminations", "Requests that were cut short.", Family::default()),
         requests: register("apiserver_request", "Requests by verb, resource and code.", Family::default()),
-        durations: register(
-            "apiserver_request_duration_seconds",
-            "How long requests took, without long-running ones.",
-            Family::new_with_constructor(duration_buckets as fn() -> Histogram),
-        ),
+        durations: register("apiserver_request_duration_seconds", help, durations),
         read_only: kind("readOnly"),
         mutating: kind("mutating"),
         long_running: register("apiserver_longrunning_requests", "Watches and streams in execution.", Gauge::default()),
     }
 });
+
+static CERTIFICATES: LazyLock<Histogram> = LazyLock::new(|| {
+    let hours = [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
+    let histogram = Histogram::new(hours.map(|hours| hours * 3600.0));
+    register("apiserver_client_certificate_expiration_seconds", "Remaining life of client certificates.", histogram)
+});
+
+/// Counts the certificate of a client that was verified.
+pub fn count_certificate(certificate: &[u8]) {
+    if let Some(facts) = pki::inspect::certificate_facts(certificate) {
+        CERTIFICATES.observe((facts.not_after - jiff::Timestamp::now().as_second()) as f64);
+    }
+}
+
+static UNAVAILABLE: LazyLock<Family<[(&'static str, String); 1], Gauge>> =
+    LazyLock::new(|| register("aggregator_unavailable_apiservice", "Whether an APIService fails.", Family::default()));
+
+/// Sets whether an APIService is available; `None` if it was removed.
+pub fn set_available(name: &str, is_available: Option<bool>) {
+    let labels = [("name", name.to_owned())];
+    match is_available {
+        Some(is_available) => drop(UNAVAILABLE.get_or_create(&labels).set((!is_available).into())),
+        None => drop(UNAVAILABLE.remove(&labels)),
+    }
+}
 
 fn duration_buckets() -> Histogram {
     Histogram::new([0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0])
@@ -168,6 +195,11 @@ impl Metrics {
         if !long_running {
             self.durations.get_or_create(&endpoint).observe(took.as_secs_f64());
         }
+    }
+
+    /// Counts a request that the server ended because it had no time or no seat.
+    pub fn terminated(&self, served: &Served, code: u16) {
+        self.terminations.get_or_create(&Answered { endpoint: served.endpoint, code }).inc();
     }
 
     fn running(&self, verb: &str) -> Gauge {

@@ -4,7 +4,7 @@ mod config;
 mod context;
 pub mod joining;
 pub mod lanes;
-mod metrics;
+pub mod metrics;
 mod readiness;
 pub mod snapshots;
 
@@ -23,7 +23,7 @@ use crate::outbound::{Conversion, KubeletDialer, Outbound};
 use metrics::Metrics;
 use readiness::Readiness;
 
-pub use config::{ClientAuthorities, Config};
+pub use config::{ClientAuthorities, Component, Config};
 pub use context::{Context, META, attributes_of, method_not_allowed};
 
 /// A running server.

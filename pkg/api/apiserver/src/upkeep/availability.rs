@@ -21,7 +21,7 @@ use super::api_services::{self, GROUP, PLURAL};
 use super::availability_check::{Served, Verdict, check};
 use super::writer::Writer;
 use crate::catalogue::aggregation::Remote;
-use crate::state::State;
+use crate::state::{State, metrics};
 
 /// The interval for servers that respond, and the maximum for those that do not. Both are upstream's.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -119,7 +119,9 @@ fn concerns(object: &Value, known: &BTreeMap<String, Known>) -> bool {
 fn read(server: &State, known: &mut BTreeMap<String, Known>) {
     let stored = server.config.registry.read_all(GROUP, PLURAL, "");
     let remotes: Vec<Remote> = stored.iter().filter_map(|stored| Remote::of(&stored.decode())).collect();
-    known.retain(|name, _| remotes.iter().any(|remote| remote.name == *name));
+    for (name, _) in known.extract_if(.., |name, _| remotes.iter().all(|remote| remote.name != *name)) {
+        metrics::set_available(&name, None);
+    }
     for remote in remotes {
         match known.get_mut(&remote.name) {
             Some(one) if is_same(&one.remote, &remote) => {}
@@ -182,6 +184,7 @@ async fn settle(server: &State, known: &mut BTreeMap<String, Known>, asked: Remo
         one.retry = (one.retry * 2).min(INTERVAL);
     }
     one.remote.available = available;
+    metrics::set_available(&asked.name, Some(available));
     if let Some(Served { resources, document, foreign }) = verdict.served {
         (one.remote.resources, one.remote.document, one.remote.foreign) = (resources, document, foreign);
     }

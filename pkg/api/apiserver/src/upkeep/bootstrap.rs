@@ -202,7 +202,7 @@ impl Writer<'_> {
         self.ensure("", "services", service).await?;
         if config.advertise_address.is_loopback() {
             // Pods cannot reach a loopback address, and validation refuses it in Endpoints.
-            tracing::warn!("the advertised address is a loopback address: pods cannot reach this server");
+            tracing::warn!("this server offers the API on a loopback address: pods cannot reach it");
             return Ok(());
         }
         self.endpoints(config, addresses).await

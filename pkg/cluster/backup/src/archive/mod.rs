@@ -15,6 +15,7 @@
 
 mod frame;
 mod read;
+pub mod segment;
 mod write;
 
 use std::collections::BTreeMap;

@@ -69,7 +69,7 @@ fn walk(
     }
 }
 
-fn expect(reader: &mut Reader<impl Read>, kind: Kind) -> Result<Frame, ArchiveError> {
+pub(super) fn expect(reader: &mut Reader<impl Read>, kind: Kind) -> Result<Frame, ArchiveError> {
     let frame = reader.next()?;
     if frame.kind != kind {
         return Err(frame.damaged("an unexpected frame"));
@@ -77,7 +77,7 @@ fn expect(reader: &mut Reader<impl Read>, kind: Kind) -> Result<Frame, ArchiveEr
     Ok(frame)
 }
 
-fn json<T: DeserializeOwned>(frame: &Frame) -> Result<T, ArchiveError> {
+pub(super) fn json<T: DeserializeOwned>(frame: &Frame) -> Result<T, ArchiveError> {
     serde_json::from_slice(&frame.contents).map_err(|error| frame.damaged(error))
 }
 
@@ -93,7 +93,7 @@ fn read_records(frame: &Frame, visit: &mut impl FnMut(Record)) -> Result<u64, Ar
     Ok(records)
 }
 
-fn part(input: &mut Bytes) -> Option<Bytes> {
+pub(super) fn part(input: &mut Bytes) -> Option<Bytes> {
     let length = input.try_get_u32_le().ok()? as usize;
     (length <= input.len()).then(|| input.split_to(length))
 }

@@ -4,7 +4,7 @@ use super::frame::{Frames, Kind};
 use super::{Contents, End, FORMAT, Header, MAGIC};
 
 /// A frame of records is complete when it reaches this size.
-const FRAME_BYTES: usize = 256 << 10;
+pub(super) const FRAME_BYTES: usize = 256 << 10;
 
 /// Writes a snapshot record by record, without copying the state. `step` gets the number of records written, and can
 /// stop it.
@@ -24,10 +24,7 @@ pub fn write(
     for record in state.range(b"", None) {
         value.clear();
         record.encode(&mut value);
-        for part in [record.key(), &value] {
-            buffer.extend((part.len() as u32).to_le_bytes());
-            buffer.extend(part);
-        }
+        put_pair(&mut buffer, record.key(), &value);
         records += 1;
         if buffer.len() >= FRAME_BYTES {
             frames.push(Kind::Records, &buffer)?;
@@ -42,4 +39,11 @@ pub fn write(
     let end = End { records, sha256: frames.sha256() };
     frames.push(Kind::End, &serde_json::to_vec(&end)?)?;
     Ok(header)
+}
+
+pub(super) fn put_pair(buffer: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    for part in [key, value] {
+        buffer.extend((part.len() as u32).to_le_bytes());
+        buffer.extend(part);
+    }
 }

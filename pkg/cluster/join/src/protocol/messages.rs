@@ -123,6 +123,9 @@ pub struct MemberRequest {
     pub id: u64,
     /// `host:port` on which other servers reach it.
     pub address: String,
+    /// It wants no vote.
+    #[serde(default, rename = "nonVoting", skip_serializing_if = "std::ops::Not::not")]
+    pub non_voting: bool,
 }
 
 #[cfg(test)]

@@ -214,7 +214,7 @@ impl Driver {
 
     /// Reports why a pod waits, unless it was said before.
     fn tell_pod(&mut self, key: ObjectKey, pod: Arc<Pod>, message: String, nominated: Nominated) {
-        metrics::attempt("unschedulable");
+        metrics::attempt("unschedulable", self.queue.begun(&key));
         if nominated == Nominated::Unchanged && self.said.get(&key) == Some(&message) {
             return;
         }

@@ -26,7 +26,7 @@ impl Driver {
 
     /// Makes room for the pod if possible, and reports the reasons. Neither holds up the next decision.
     pub(super) async fn no_node(&mut self, key: ObjectKey, pod: Arc<Pod>, error: &FitError) {
-        metrics::attempt("unschedulable");
+        metrics::attempt("unschedulable", self.queue.begun(&key));
         self.free_devices(&pod, error);
         let mut message = error.message();
         let (nomination, nominated) = match self.make_room(&pod, error).await {
@@ -70,7 +70,7 @@ impl Driver {
 
     /// Reports that a decision failed for another reason than the nodes.
     pub(super) fn report_error(&mut self, key: ObjectKey, pod: Arc<Pod>, message: String) {
-        metrics::attempt("error");
+        metrics::attempt("error", self.queue.begun(&key));
         self.said.insert(key, message.clone());
         let writer = self.writer.clone();
         self.shutdown.spawn(async move {

@@ -17,6 +17,7 @@ mod growth;
 mod host_path;
 mod image;
 mod local;
+mod metrics;
 pub mod mount_table;
 mod nfs;
 mod ownership;

@@ -353,7 +353,12 @@ async fn make(
         let why = "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
         return refused(Step::SetUp, why);
     }
-    let made = plugin.set_up(&Request { context, spec, folder, made, threads }).await?;
+    let (is_first, begun) = (made.is_none(), std::time::Instant::now());
+    let made = plugin.set_up(&Request { context, spec, folder, made, threads }).await;
+    if is_first {
+        super::metrics::mount(plugin.name(), made.is_ok(), begun.elapsed());
+    }
+    let made = made?;
     context.plugins.known.note(uid, spec, plugin, &made);
     Ok(made)
 }

@@ -171,7 +171,10 @@ impl Cgroups {
     pub async fn make_pod(&self, pod: &Pod, pids_max: Option<i64>) -> io::Result<()> {
         let mut limits = pod_limits(pod);
         limits.pids = pids_max;
-        self.make(self.pod_parent(pod), limits).await
+        let begun = std::time::Instant::now();
+        let made = self.make(self.pod_parent(pod), limits).await;
+        crate::metrics::cgroup_change("update", begun.elapsed());
+        made
     }
 
     /// Gives the pod the higher limits of two versions, so that its containers can change from one to the other.

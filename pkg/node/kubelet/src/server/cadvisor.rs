@@ -9,6 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 
+use super::disk_io;
 use super::stats::{Sample, family, labels, seconds};
 use crate::kubelet::Kubelet;
 
@@ -102,9 +103,31 @@ pub fn render<'a>(kubelet: &Arc<Kubelet>, samples: &'a [Sample]) -> String {
             let _ = writeln!(out, "{name}{} {value} {}", labels(&all), s.sample.at / 1_000_000);
         }
     }
+    disks(&mut out, &shown);
     let own_network = |s: &&Shown<'_>| pods.get(&s.sample.uid).is_some_and(|pod| !pod.host_network());
     network(&mut out, shown.iter().filter(own_network));
     out
+}
+
+fn disks(out: &mut String, shown: &[Shown<'_>]) {
+    let all: Vec<_> = shown.iter().map(|s| (s, disk_io::read(Path::new(GROUPS), &s.group))).collect();
+    for (column, (name, help)) in disk_io::FAMILIES.into_iter().enumerate() {
+        family(out, name, "counter", help);
+        for (Shown { sample, group, image, .. }, devices) in &all {
+            for (device, counts) in devices {
+                let all = [
+                    ("container", sample.container.as_str()),
+                    ("device", device),
+                    ("id", group),
+                    ("image", image),
+                    ("name", &sample.id),
+                    ("namespace", &sample.namespace),
+                    ("pod", &sample.pod),
+                ];
+                let _ = writeln!(out, "{name}{} {} {}", labels(&all), counts[column], sample.at / 1_000_000);
+            }
+        }
+    }
 }
 
 /// Network interfaces belong to the whole pod, so any of its processes will do.

@@ -6,10 +6,12 @@ mod cadvisor;
 mod channels;
 mod configz;
 mod connect;
+mod disk_io;
 mod images;
 mod local_volumes;
 mod logs;
 mod node_logs;
+mod node_metrics;
 mod query;
 mod running_pods;
 mod spdy;
@@ -168,9 +170,8 @@ async fn route(context: Arc<Context>, request: Request<Incoming>) -> Answer {
         ["configz"] if get => json(&configz::render(&context.kubelet.config)),
         ["pods"] if get => pods(&context),
         ["runningpods"] if get => running_pods::serve(&*context.kubelet.runtime).await,
-        ["metrics"] if get => {
-            metrics(component_base::metrics::render_plain() + &stats::volume_metrics(&context.kubelet).await)
-        }
+        ["metrics"] if get => metrics(node_metrics::render(&context.kubelet).await),
+        ["metrics", "slis"] if get => metrics(component_base::metrics::PING_SLI.to_owned()),
         ["metrics", "resource"] if get => metrics(context.stats.resource_metrics(&context.kubelet).await),
         ["metrics", "cadvisor"] if get => {
             metrics(cadvisor::render(&context.kubelet, &context.stats.samples(&context.kubelet).await))

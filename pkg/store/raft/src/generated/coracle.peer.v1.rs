@@ -278,6 +278,9 @@ pub struct Addition {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub address: ::prost::alloc::string::String,
+    /// It never gets a vote. Earlier versions ignore this, and promote the member.
+    #[prost(bool, tag = "4")]
+    pub non_voting: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeReply {
@@ -336,6 +339,9 @@ pub struct StateReply {
     /// Absent in earlier versions, as are the two fields before.
     #[prost(string, optional, tag = "18")]
     pub version: ::core::option::Option<::prost::alloc::string::String>,
+    /// Problems of its server that do not affect clients, such as a failed backup.
+    #[prost(string, repeated, tag = "19")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}
@@ -366,6 +372,8 @@ pub struct Member {
     /// Up to this silence the member counts as reachable; absent in earlier versions.
     #[prost(uint64, optional, tag = "8")]
     pub silent_max_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "9")]
+    pub non_voting: bool,
 }
 /// Generated client implementations.
 pub mod peer_client {

@@ -75,8 +75,10 @@ pub struct Member {
     pub name: String,
     /// The address that others dial.
     pub address: String,
-    /// Whether it votes. A non-voter is new and still catching up.
+    /// Whether it votes. A new member does once it has caught up.
     pub voter: bool,
+    /// It stays without a vote.
+    pub non_voting: bool,
     /// Whether it is the leader.
     pub leader: bool,
     /// Time since its last answer to the leader; none if it never answered or there is no leader.

@@ -183,6 +183,7 @@ pub(crate) fn member(member: &Member) -> proto::Member {
         name: member.name.clone(),
         address: member.address.clone(),
         voter: member.voter,
+        non_voting: member.non_voting,
         leader: member.leader,
         silent_ms: member.silent.map(|silent| silent.as_millis() as u64),
         silent_max_ms: Some(member.silent_max.as_millis() as u64),
@@ -196,6 +197,7 @@ pub(crate) fn read_member(member: proto::Member) -> Member {
         name: member.name,
         address: member.address,
         voter: member.voter,
+        non_voting: member.non_voting,
         leader: member.leader,
         silent: member.silent_ms.map(Duration::from_millis),
         silent_max: member.silent_max_ms.map_or(Member::SILENT_MAX, Duration::from_millis),
@@ -222,6 +224,7 @@ pub(crate) fn state(report: StateReport) -> proto::StateReply {
         disk_problem: report.disk_problem,
         unready: report.unready,
         version: report.version,
+        warnings: report.warnings,
         problem: report.problem.unwrap_or_default(),
     }
 }
@@ -245,6 +248,7 @@ pub(crate) fn read_state(reply: proto::StateReply) -> StateReport {
         disk_problem: reply.disk_problem,
         unready: reply.unready,
         version: reply.version,
+        warnings: reply.warnings,
         problem: Some(reply.problem).filter(|problem| !problem.is_empty()),
     }
 }

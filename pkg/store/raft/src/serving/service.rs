@@ -21,6 +21,7 @@ use crate::peer::proto::peer_server::Peer;
 use crate::peer::snapshot::{Incoming, KEEP};
 use crate::peer::{CLUSTER, FROM, LISTED, Member, REMOVED, REPLACED, TO, proto, wire};
 use crate::types::LogId;
+use crate::types::PeerNode;
 
 /// A transfer of the state ends if its sender is silent for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -278,7 +279,9 @@ impl Peer for Service {
         use proto::change_request::Change as Sent;
         self.admit(&request, For::Member)?;
         let change = match request.into_inner().change {
-            Some(Sent::Add(proto::Addition { id, name, address })) => Change::Add { id, name, address },
+            Some(Sent::Add(proto::Addition { id, name, address, non_voting })) => {
+                Change::Add { id, node: PeerNode { name, address, non_voting } }
+            }
             Some(Sent::Remove(id)) => Change::Remove { id },
             None => return Err(Status::invalid_argument("empty change")),
         };

@@ -9,6 +9,7 @@ use super::{change, create};
 use crate::ProposeError;
 use crate::caretaker::{Patience, transfer};
 use crate::members::Change;
+use crate::types::PeerNode;
 
 fn refused(result: Result<(), ProposeError>) -> String {
     match result {
@@ -154,7 +155,8 @@ async fn a_leader_that_was_removed_changes_the_members_no_more() {
     cluster.start(4).await;
     let (core, address) = (cluster.nodes[&gone].core().clone(), cluster.addresses[&4].clone());
     core.change_here(Change::Remove { id: gone }).await.unwrap();
-    let late = core.change_here(Change::Add { id: 4, name: name(4), address }).await;
+    let late =
+        core.change_here(Change::Add { id: 4, node: PeerNode { name: name(4), address, non_voting: false } }).await;
     assert!(matches!(late, Err(ProposeError::NotLeader { .. })), "{late:?}");
     cluster.kill(gone).await;
     cluster.join(4).await;
@@ -281,5 +283,43 @@ async fn the_last_member_goes_on_when_the_leader_of_two_is_removed() {
     cluster.kill(leader).await;
     cluster.write(last, "/after").await;
     assert!(cluster.nodes[&last].is_alone());
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_non_voting_member_serves_without_counting_for_the_majority() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.config.non_voting = true;
+    let second = cluster.start(2).await;
+    cluster.nodes[&1].add_non_voting(2, &name(2), &cluster.addresses[&2]).await.unwrap();
+    second.ready(SOON).await.unwrap();
+    cluster.write(2, "through-the-second").await;
+    cluster.config.non_voting = false;
+    cluster.start(3).await;
+    cluster.join(3).await;
+    cluster.nodes[&1].remove_member(3).await.unwrap();
+    cluster.kill(3).await;
+    assert_eq!(cluster.nodes[&1].voter_ids(), [1]);
+    assert!(!second.core().votes());
+    drop(second);
+    cluster.kill(2).await;
+    cluster.write(1, "without-the-second").await;
+    // Without the setting, it asks for a vote.
+    let second = cluster.start(2).await;
+    eventually("it votes", || second.core().is_full_voter()).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_non_voting_member_learns_of_its_removal_from_its_requests() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.config.non_voting = true;
+    let second = cluster.start(2).await;
+    cluster.nodes[&1].add_non_voting(2, &name(2), &cluster.addresses[&2]).await.unwrap();
+    second.ready(SOON).await.unwrap();
+    cluster.nodes[&1].remove_member(2).await.unwrap();
+    // The leader may still answer for a moment.
+    while second.ready(SOON).await.is_ok() {}
+    assert!(second.is_removed());
     cluster.stop().await;
 }

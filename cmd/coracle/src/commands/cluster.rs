@@ -1,0 +1,98 @@
+//! `coracle cluster`: the machines of a `cluster.yaml`.
+
+use std::ffi::OsString;
+use std::io::{IsTerminal as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use auth::bootstrap::joining::SERVERS_PATH;
+use clap::{CommandFactory as _, Parser as _};
+use fleet::{ClusterFile, Fleet, Program};
+use serde_json::json;
+
+use crate::agent::labels::parse_taint;
+use crate::commands::status;
+use crate::flags::cluster::{ClusterArguments, ClusterCommand};
+use crate::flags::{Cli, Command, config_file, config_keys};
+
+const PROGRAM: Program = Program {
+    check_key: |key| config_keys::unknown(&Cli::command(), key),
+    parse_taint: |text| {
+        parse_taint(text).map(|taint| json!(taint)).map_err(|error| error.to_string().replace("--node-taint ", ""))
+    },
+    status: |client| Box::pin(status::as_json(client)),
+    servers_path: SERVERS_PATH,
+};
+
+pub async fn run(ClusterArguments { file: path, timeout, command }: ClusterArguments) -> anyhow::Result<()> {
+    let is_confirmed = matches!(command, ClusterCommand::Apply { yes: true, .. } | ClusterCommand::Reset { yes: true });
+    let (say, confirm) =
+        (|line: &str| _ = writeln!(std::io::stdout(), "{line}"), |question: &str| is_confirmed || ask(question));
+    let fleet = || {
+        let file = ClusterFile::read(&path, PROGRAM)?;
+        anyhow::Ok(Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm })
+    };
+    match command {
+        ClusterCommand::Init => init(&path)?,
+        ClusterCommand::Plan => fleet()?.plan().await?,
+        ClusterCommand::Kubeconfig => print!("{}", fleet()?.kubeconfig().await?),
+        ClusterCommand::Apply { write_kubeconfig, .. } => {
+            let (fleet, target) = (fleet()?, write_kubeconfig.unwrap_or_else(|| path.with_extension("kubeconfig")));
+            fleet.apply().await?;
+            let text = fleet.kubeconfig().await?;
+            if std::fs::read_to_string(&target).ok().as_ref() != Some(&text) {
+                pki::write_private(&std::path::absolute(&target)?, text.as_bytes())?;
+            }
+            say(&format!("The cluster is ready. Use it with: export KUBECONFIG={}", target.display()));
+        }
+        ClusterCommand::Reset { .. } if fleet()?.reset().await? => {}
+        ClusterCommand::Reset { .. } => bail!("nothing was changed: confirm the reset, or give --yes"),
+    }
+    Ok(())
+}
+
+/// The file is private, because settings can have secrets.
+fn init(path: &Path) -> anyhow::Result<()> {
+    let text = fleet::TEMPLATE.replace("VERSION", env!("CARGO_PKG_VERSION"));
+    let created = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    created.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())?;
+    println!("Wrote {}. Put in your machines, then run `coracle cluster plan`.", path.display());
+    Ok(())
+}
+
+/// Without a terminal, the answer is no.
+fn ask(question: &str) -> bool {
+    if !std::io::stdin().is_terminal() {
+        return false;
+    }
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
+}
+
+/// `coracle check-settings`: checks a configuration file on its machine, as a start would, and changes nothing.
+pub fn check_settings(role: &str, file: &Path) -> anyhow::Result<()> {
+    let parse = |more: &[&str]| {
+        let line = ["coracle", role, "--config"].map(OsString::from).into_iter().chain([file.into()]);
+        let expanded = config_file::expand(line.chain(more.iter().map(OsString::from)).collect())?;
+        anyhow::Ok(Cli::try_parse_from(expanded.arguments))
+    };
+    let parsed = match parse(&[])? {
+        // A machine learns its server when it joins.
+        Err(error) if error.kind() == clap::error::ErrorKind::MissingRequiredArgument => {
+            parse(&["--server=https://server"])?
+        }
+        parsed => parsed,
+    };
+    let first_lines =
+        |error: clap::Error| error.to_string().trim_start_matches("error: ").split("\n\n").take(1).collect::<String>();
+    match parsed.map_err(|error| anyhow::Error::msg(first_lines(error)))?.command {
+        Command::Server(options) => {
+            options.network.check().map_err(anyhow::Error::msg)?;
+            options.store.timing()?;
+            options.offsite.open().map(drop)
+        }
+        _ => Ok(()),
+    }
+}

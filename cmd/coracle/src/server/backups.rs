@@ -1,0 +1,58 @@
+//! The loops that save snapshots and send them and the changes to the bucket.
+
+use backup::schedule::{self, Schedule};
+use client::recorder::{EventType, ObjectReference};
+use client::{Client, Recorder};
+use component_base::Shutdown;
+use offsite::archiver::Archiver;
+use offsite::uploader::Uploader;
+
+use crate::flags::ServerOptions;
+use crate::server::snapshots::SnapshotApi;
+
+/// Runs them until shutdown. `client` writes Events about failures on the Node.
+pub fn start(SnapshotApi(keeper, offsite): SnapshotApi, options: &ServerOptions, client: Client, shutdown: &Shutdown) {
+    let recorder = Recorder::new(client, "coracle", keeper.node(), shutdown);
+    let node = ObjectReference {
+        kind: Some("Node".to_owned()),
+        api_version: Some("v1".to_owned()),
+        name: Some(keeper.node().to_owned()),
+        // The kubelet's Events also have the node's name here.
+        uid: Some(keeper.node().to_owned()),
+        ..ObjectReference::default()
+    };
+    let report = move |reason: &str, message: &str| recorder.event(&node, EventType::Warning, reason, message);
+    let (flags, sending) = (&options.snapshots, &options.offsite);
+    let cron = flags.snapshot_schedule_cron.clone();
+    let schedule = Schedule {
+        next_time: move |now| cron.next(now),
+        name: flags.snapshot_name.clone(),
+        retention: flags.snapshot_retention,
+    };
+    if let Some(offsite) = offsite.clone().filter(|_| sending.log_archive) {
+        let (interval, retention) = (sending.log_archive_interval, sending.log_archive_retention);
+        let archiver = Archiver { offsite, keeper: keeper.clone(), interval, retention, report: report.clone() };
+        until(shutdown, async move { archiver.run().await });
+    }
+    if let Some(offsite) = offsite.filter(|_| !flags.disable_snapshots) {
+        let (keeper, schedule) = (keeper.clone(), schedule.clone());
+        let retention = sending.etcd_s3_retention.unwrap_or(flags.snapshot_retention);
+        let uploader = Uploader { offsite, keeper, schedule, retention, report: report.clone() };
+        until(shutdown, async move { uploader.run().await });
+    }
+    let (mut problems, storage) = (keeper.health().problems(), keeper.storage().clone());
+    problems.mark_changed();
+    until(shutdown, async move {
+        while problems.changed().await.is_ok() {
+            storage.set_warnings(problems.borrow_and_update().values().cloned().collect());
+        }
+    });
+    if !flags.disable_snapshots {
+        until(shutdown, async move { schedule::follow(&keeper, schedule, report).await });
+    }
+}
+
+fn until(shutdown: &Shutdown, work: impl Future<Output = ()> + Send + 'static) {
+    let stop = shutdown.clone();
+    shutdown.spawn(async move { stop.race(work).await });
+}

@@ -1,0 +1,81 @@
+# Alerts for the parts that only Coracle has. See monitoring.md.
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: coracle
+spec:
+  groups:
+    - name: coracle
+      rules:
+        - alert: CoracleNoLeader
+          expr: coracle_store_has_leader{job="apiserver"} == 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: "The server {{ $labels.instance }} knows no leader, so it cannot write."
+        - alert: CoracleNoMajority
+          expr: coracle_store_voters{job="apiserver"} - coracle_store_unreachable_peers{job="apiserver"} <= coracle_store_voters{job="apiserver"} / 2 and coracle_store_has_leader{job="apiserver"} == 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: "The server {{ $labels.instance }} reaches too few others for a majority."
+        - alert: CoracleServerUnreachable
+          expr: max without (instance) (coracle_store_unreachable_peers{job="apiserver"}) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $value }} servers cannot be reached; `coracle status` names them."
+        - alert: CoracleFrequentElections
+          expr: max without (instance) (increase(coracle_store_leader_changes_total{job="apiserver"}[15m])) > 6
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The leader changes often; check the disks and the network of the servers."
+        - alert: CoracleSlowDisk
+          expr: histogram_quantile(0.99, rate(coracle_store_sync_duration_seconds_bucket{job="apiserver"}[5m])) > 0.5
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: "A sync of the store takes more than half a second on {{ $labels.instance }}."
+        - alert: CoracleDiskFailing
+          expr: increase(coracle_store_log_failures_total{job="apiserver"}[5m]) + increase(coracle_store_checkpoint_failures_total{job="apiserver"}[5m]) > 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: "The disk of {{ $labels.instance }} refuses writes; it may be full."
+        - alert: CoracleStoreNearlyFull
+          expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="apiserver"} / (coracle_store_quota_bytes{job="apiserver"} > 0) > 0.8
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: "The store uses more than 80 % of --store-quota."
+        - alert: CoracleStoreDiffers
+          expr: coracle_store_differs{job="apiserver"} == 1
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: "The store of {{ $labels.instance }} is damaged, or differs from the others."
+        - alert: CoracleBackupFailing
+          expr: coracle_backup_failing{job="apiserver"} == 1
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The part {{ $labels.part }} of the backups fails on {{ $labels.instance }}; `coracle status` says why."
+        - alert: CoracleBackupOverdue
+          expr: time() - max without (instance) (coracle_snapshot_uploaded_timestamp_seconds{job="apiserver"}) > 25 * 3600
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The bucket has had no new snapshot for more than a day."
+        - alert: CoracleLogArchiveGap
+          expr: increase(coracle_log_archive_gaps_total{job="apiserver"}[1h]) > 0
+          for: 0m
+          labels: {severity: warning}
+          annotations:
+            summary: "The log archive has a gap; the Events of the nodes give its times."
+        - alert: CoracleCertificateExpiring
+          expr: coracle_certificate_expiration_timestamp_seconds{job="apiserver"} - time() < 14 * 86400
+          for: 1h
+          labels: {severity: warning}
+          annotations:
+            summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires within two weeks."

@@ -1,0 +1,201 @@
+//! Moves a snapshot on to a later moment, by the [`Step`]s of the log archive.
+//!
+//! Steps may overlap, as two leaders may have archived the same changes. Each has the last value of every key that it
+//! changed, so it applies to any state within its revisions.
+
+use jiff::Timestamp;
+use mvcc::SnapshotBuilder;
+
+use crate::archive::Archive;
+use crate::archive::segment::{Change, Step};
+
+/// A restore may lack the changes of this many milliseconds before its moment.
+const PRECISION: i64 = 1000;
+
+/// Why the archive does not have the state of a moment.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Missing {
+    #[error("the log archive has a gap from {from:.0} to {to:.0}; choose a time outside of it")]
+    Gap { from: Timestamp, to: Timestamp },
+    #[error(
+        "the log archive does not know when the changes from {from:.0} to {to:.0} happened; choose one of these times"
+    )]
+    Undated { from: Timestamp, to: Timestamp },
+    #[error("the log archive ends at {0:.0}; choose an earlier time, or `latest`")]
+    Ended(Timestamp),
+    #[error("the log archive does not lead to the state that the cluster had at {0:.0}; choose an earlier time")]
+    Differs(Timestamp),
+}
+
+pub struct Replay {
+    archive: Archive,
+    /// In Unix milliseconds, like the next; `None` for the end of the archive.
+    wanted: Option<i64>,
+    reached: i64,
+    /// The times of the earliest step that ends too late.
+    next: Option<(i64, i64)>,
+}
+
+/// Rounds up to a whole second, because a restore to that one includes the step.
+fn time(millis: i64) -> Timestamp {
+    Timestamp::from_second(millis.saturating_add(999) / 1000).unwrap_or_default()
+}
+
+impl Replay {
+    pub fn new(archive: Archive, wanted: Option<Timestamp>) -> Self {
+        let reached = i64::try_from(archive.header.created).unwrap_or(0).saturating_add(1).saturating_mul(1000);
+        Self { archive, wanted: wanted.map(Timestamp::as_millisecond), reached, next: None }
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.archive.state.revision().get()
+    }
+
+    /// Whether a segment with steps after this revision can still matter.
+    pub fn needs(&self, from: u64) -> bool {
+        self.next.is_none() || from <= self.revision()
+    }
+
+    /// Applies the steps of a segment. Segments must come in the order of their first revisions.
+    pub fn apply(&mut self, steps: Vec<Step>) -> Result<(), Missing> {
+        for step in steps {
+            if step.to <= self.revision() {
+                continue;
+            }
+            if step.from > self.revision() {
+                // The moment may be the last one before the gap.
+                if self.wanted.is_some_and(|wanted| wanted <= self.reached + PRECISION) {
+                    self.next = Some((self.reached, step.ended));
+                    break;
+                }
+                return Err(Missing::Gap { from: time(self.reached), to: time(step.ended) });
+            }
+            if self.wanted.is_some_and(|wanted| step.ended > wanted) {
+                self.next = self.next.max(Some((step.begun, step.ended)));
+                break;
+            }
+            self.take(step)?;
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, step: Step) -> Result<(), Missing> {
+        let mut builder = SnapshotBuilder::from(self.archive.state.clone());
+        for change in step.changes {
+            match change {
+                Change::Put(record) => builder.share(record),
+                Change::Delete(key) => builder.remove(&key),
+            }
+        }
+        let state = builder.finish(step.to);
+        if state.digest().to_string() != step.digest {
+            return Err(Missing::Differs(time(step.ended)));
+        }
+        (self.archive.header.revision, self.archive.header.objects) = (step.to, state.len() as u64);
+        (self.archive.state, self.reached, self.next) = (state, step.ended, None);
+        if let Some(files) = step.files {
+            self.archive.files = files;
+        }
+        Ok(())
+    }
+
+    /// The state of the wanted moment. Its header has the time of its last change.
+    pub fn finish(mut self) -> Result<Archive, Missing> {
+        match (self.wanted, self.next) {
+            (Some(wanted), None) if wanted > self.reached + PRECISION => {
+                return Err(Missing::Ended(time(self.reached)));
+            }
+            (Some(wanted), Some((begun, ended))) if wanted > begun.max(self.reached) + PRECISION => {
+                return Err(Missing::Undated { from: time(begun.max(self.reached)), to: time(ended) });
+            }
+            _ => {}
+        }
+        self.archive.header.created = u64::try_from(time(self.reached).as_second()).unwrap_or(0);
+        Ok(self.archive)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
+mod tests {
+    use std::time::Instant;
+
+    use mvcc::{EventKind, Limits, Operation, Outcome, Snapshot, Store, Transaction};
+
+    use super::*;
+    use crate::archive::{Header, segment};
+
+    /// Step n ends at second 10 n: it writes the key `n` and deletes the key before. Also returns all states.
+    fn history() -> (Vec<Step>, Vec<Snapshot>) {
+        let store = Store::new(Limits::default());
+        let (mut steps, mut states) = (Vec::new(), vec![store.snapshot()]);
+        for n in 1..=4_i64 {
+            let put =
+                Operation::Put { key: format!("/{n}").into(), body: "x".into(), stamp_at: 0, attributes: "".into() };
+            let operations = vec![put, Operation::Delete { key: format!("/{}", n - 1).into() }];
+            let from = store.revision().get();
+            let transaction = Transaction { preconditions: Vec::new(), operations };
+            let Outcome::Committed(events) = store.apply(&transaction, Instant::now()) else { panic!("a conflict") };
+            let changes = events.iter().map(|event| match event.kind {
+                EventKind::Deleted => Change::Delete(event.record.key_bytes()),
+                _ => Change::Put(event.record.clone()),
+            });
+            let (state, ended) = (store.snapshot(), n * 10_000);
+            let (to, digest, files) = (state.revision().get(), state.digest().to_string(), None);
+            steps.push(Step { from, to, begun: ended - 200, ended, digest, files, changes: changes.collect() });
+            states.push(state);
+        }
+        (steps, states)
+    }
+
+    fn replay(base: &Snapshot, segments: &[&[Step]], second: Option<i64>) -> Result<Archive, Missing> {
+        let archive = Archive { header: Header::default(), files: Vec::new(), state: base.clone() };
+        let mut replay = Replay::new(archive, second.map(|second| time(second * 1000)));
+        for steps in segments.iter().filter(|steps| !steps.is_empty()) {
+            if replay.needs(steps[0].from) {
+                let mut bytes = Vec::new();
+                segment::write(&mut bytes, steps).unwrap();
+                replay.apply(segment::read(&bytes[..]).unwrap())?;
+            }
+        }
+        replay.finish()
+    }
+
+    #[test]
+    fn a_moment_has_the_changes_before_it_and_none_after_it() {
+        let (mut steps, states) = history();
+        steps[2].files = Some(vec![("token".to_owned(), "new".to_owned())]);
+        for (second, count) in [(Some(9), 0), (Some(10), 1), (Some(29), 2), (Some(30), 3), (None, 4)] {
+            // The segments overlap.
+            let found = replay(&states[0], &[&steps[..2], &steps[1..3], &steps[3..]], second).unwrap();
+            assert_eq!(found.state.digest(), states[count].digest(), "{second:?}");
+            assert_eq!(found.files.len(), usize::from(count >= 3));
+        }
+    }
+
+    #[test]
+    fn a_moment_that_the_archive_lacks_is_refused() {
+        let (mut steps, states) = history();
+        let missing = |segments: &[&[Step]], second| replay(&states[0], segments, second).err();
+        let (with_gap, gap) = ([&steps[..1], &steps[2..]], Missing::Gap { from: time(10_000), to: time(30_000) });
+        assert_eq!(missing(&with_gap, None), Some(gap));
+        assert!(matches!(missing(&with_gap, Some(25)), Some(Missing::Gap { .. })));
+        assert_eq!((missing(&with_gap, Some(5)), missing(&with_gap, Some(10))), (None, None));
+        assert_eq!(missing(&[&steps], Some(50)), Some(Missing::Ended(time(40_000))));
+        steps[1].begun = 0;
+        assert_eq!(missing(&[&steps], Some(15)), Some(Missing::Undated { from: time(10_000), to: time(20_000) }));
+        steps[2].changes.pop();
+        assert_eq!(missing(&[&steps], None), Some(Missing::Differs(time(30_000))));
+    }
+
+    #[test]
+    fn any_changed_byte_of_a_segment_is_noticed() {
+        let mut bytes = Vec::new();
+        segment::write(&mut bytes, &history().0).unwrap();
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(segment::read(&changed[..]).is_err() && segment::read(&bytes[..at]).is_err(), "byte {at}");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The cluster's API, through SSH: the user's machine may have no other way to it.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::time::Duration;
+
+use client::{Client, raw};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use crate::file::Machine;
+use crate::ssh::Login;
+use crate::{Error, Program};
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(20);
+
+/// The parts of `coracle status` that decide about a restart.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Status {
+    pub servers: Vec<Server>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Server {
+    pub name: String,
+    /// Its peer address.
+    pub address: String,
+    pub role: String,
+    pub ready: bool,
+    pub state: String,
+    pub may_stop: bool,
+}
+
+impl Status {
+    pub fn server(&self, name: &str) -> Option<&Server> {
+        self.servers.iter().find(|server| server.name == name)
+    }
+
+    /// Why a server must not stop now. Fewer than three voters cannot spare any, so there all must be ready instead.
+    pub fn objection(&self, name: &str) -> Option<String> {
+        let unready = self.servers.iter().filter(|other| !other.ready && other.name != name);
+        let unready: Vec<String> = unready.map(|other| format!("{} {}", other.name, other.state)).collect();
+        let may_stop = self.server(name).is_some_and(|server| server.may_stop);
+        (!may_stop && !unready.is_empty()).then(|| format!("the cluster cannot spare it: {}", unready.join(", ")))
+    }
+}
+
+/// Replaces the address in a kubeconfig that a server wrote. Also returns the old one.
+pub(crate) fn readdressed(kubeconfig: &str, address: &str) -> Option<(String, String)> {
+    let (before, rest) = kubeconfig.split_once("https://")?;
+    let (old, after) = rest.split_at(rest.find(['\n', '"'])?);
+    Some((format!("{before}https://{address}{after}"), old.to_owned()))
+}
+
+/// A client of one server. Dropping it ends its tunnels.
+struct Tunnelled {
+    client: Client,
+    _accepting: JoinSet<()>,
+}
+
+impl Tunnelled {
+    async fn open(login: &Login) -> Result<Self, Error> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.map_err(|error| login.error(error))?;
+        let here = listener.local_addr().map_err(|error| login.error(error))?.to_string();
+        let kubeconfig = readdressed(&login.call("kubeconfig", &[]).await?, &here);
+        let (kubeconfig, there) = kubeconfig.ok_or_else(|| login.error("its kubeconfig names no server"))?;
+        let (mut accepting, own) = (JoinSet::new(), login.clone());
+        accepting.spawn(async move {
+            let mut tunnels = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                let (login, there) = (own.clone(), there.clone());
+                tunnels.spawn(async move { login.forward(stream, &there).await });
+            }
+        });
+        Ok(Self { client: client_of(login, &kubeconfig).await?, _accepting: accepting })
+    }
+}
+
+async fn client_of(login: &Login, kubeconfig: &str) -> Result<Client, Error> {
+    check_kubeconfig(kubeconfig).map_err(|why| login.error(why))?;
+    let mut file = tempfile::NamedTempFile::new().map_err(|error| login.error(error))?;
+    file.write_all(kubeconfig.as_bytes()).map_err(|error| login.error(error))?;
+    client::from_kubeconfig(file.path()).await.map_err(|error| login.error(error))
+}
+
+/// A kubeconfig can name programs to run and files to send. One from a machine must not.
+pub(crate) fn check_kubeconfig(text: &str) -> Result<(), &'static str> {
+    let config: Value = serde_saphyr::from_str(text).map_err(|_| "its kubeconfig is no YAML")?;
+    let keys = |list: &str, field: &'static str| {
+        let entries = config[list].as_array().into_iter().flatten();
+        entries.flat_map(move |entry| entry[field].as_object().into_iter().flat_map(|fields| fields.keys()))
+    };
+    let is_plain =
+        keys("users", "user").chain(keys("clusters", "cluster")).all(|key| key.ends_with("-data") || key == "server");
+    if is_plain { Ok(()) } else { Err("its kubeconfig is not the one that Coracle wrote") }
+}
+
+/// The API of whichever server answers.
+pub(crate) struct Api<'a> {
+    servers: Vec<&'a Machine>,
+    program: Program,
+    tunnels: Mutex<BTreeMap<usize, Tunnelled>>,
+    /// The last server that answered.
+    current: Mutex<Option<(&'a Machine, Client)>>,
+}
+
+impl<'a> Api<'a> {
+    pub fn new(servers: impl Iterator<Item = &'a Machine>, program: Program) -> Self {
+        Self { servers: servers.collect(), program, tunnels: Mutex::default(), current: Mutex::default() }
+    }
+
+    /// Finds a ready server, and returns its view.
+    pub async fn status(&self) -> Result<Status, Error> {
+        let (mut tunnels, mut last) = (self.tunnels.lock().await, Error::NoServer);
+        for (at, server) in self.servers.iter().enumerate() {
+            let opened = match tunnels.remove(&at) {
+                Some(tunnel) => Ok(tunnel),
+                None => Tunnelled::open(&server.login).await,
+            };
+            let Ok(tunnel) = opened.map_err(|error| last = error) else { continue };
+            let client = tunnel.client.clone();
+            let asking = async {
+                raw::get(&client, "/readyz").await.map_err(|error| raw::root_cause(&error))?;
+                let status = (self.program.status)(client.clone()).await.unwrap_or_default();
+                serde_json::from_value::<Status>(status).map_err(|_| "it reports no status".to_owned())
+            };
+            match tokio::time::timeout(REQUEST_LIMIT, asking).await.unwrap_or_else(|_| Err("no answer".to_owned())) {
+                Ok(status) => {
+                    tunnels.insert(at, tunnel);
+                    *self.current.lock().await = Some((server, client));
+                    return Ok(status);
+                }
+                Err(why) => {
+                    last = server.login.error(format!("its API is not ready, or SSH forwards no port to it: {why}"))
+                }
+            }
+        }
+        Err(last)
+    }
+
+    /// The server that answered [`Self::status`] last.
+    pub async fn server(&self) -> Result<&'a Machine, Error> {
+        self.current.lock().await.as_ref().map(|(server, _)| *server).ok_or(Error::NoServer)
+    }
+
+    /// Sends a request to that server. Returns the code of a refusal that is among `expected`.
+    pub async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: &Value,
+        expected: &[u16],
+    ) -> Result<Result<Value, u16>, Error> {
+        let client = self.current.lock().await.as_ref().map(|(_, client)| client.clone()).ok_or(Error::NoServer)?;
+        match tokio::time::timeout(REQUEST_LIMIT, raw::send(&client, method, path, body)).await {
+            Ok(Ok(answer)) => Ok(Ok(answer)),
+            Ok(Err(kube::Error::Api(status))) if expected.contains(&status.code) => Ok(Err(status.code)),
+            Ok(Err(kube::Error::Api(status))) => Err(Error::Api(status.message.clone())),
+            Ok(Err(error)) => Err(Error::Api(raw::root_cause(&error))),
+            Err(_) => Err(Error::Api(format!("no answer to {method} {path}"))),
+        }
+    }
+
+    /// Null if the object does not exist.
+    pub async fn get(&self, path: &str) -> Result<Value, Error> {
+        Ok(self.send("GET", path, &Value::Null, &[404]).await?.unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_stops_only_if_the_others_can_go_on() {
+        let server = |name: &str, ready, may_stop| Server {
+            name: name.to_owned(),
+            address: String::new(),
+            role: String::new(),
+            ready,
+            state: "does not answer".to_owned(),
+            may_stop,
+        };
+        let status =
+            Status { servers: vec![server("a", true, false), server("b", true, false), server("c", false, true)] };
+        assert_eq!(status.objection("a").as_deref(), Some("the cluster cannot spare it: c does not answer"));
+        assert_eq!(status.objection("c"), None);
+        assert_eq!(Status { servers: vec![server("a", true, false)] }.objection("a"), None);
+    }
+
+    #[test]
+    fn a_machine_cannot_make_its_kubeconfig_run_a_program() {
+        assert!(check_kubeconfig("users: [{user: {client-key-data: a}}]\nclusters: [{cluster: {server: b}}]").is_ok());
+        assert!(check_kubeconfig("users: [{user: {exec: {command: a}}}]").is_err());
+        assert!(check_kubeconfig("users: [{user: {tokenFile: a}}]").is_err());
+    }
+}

@@ -1,0 +1,142 @@
+//! Nodes in the API: their readiness, their labels and taints from the file, and their removal.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::Error;
+use crate::api::Api;
+use crate::file::Machine;
+
+const NODES: &str = "/api/v1/nodes";
+const RECORDS: &str = "/api/v1/namespaces/kube-system/configmaps";
+/// The ConfigMap with a [`Record`] for each node. A node could change an annotation of its own.
+const RECORDS_NAME: &str = "coracle-cluster-file";
+
+/// The labels and taints that the file gave a node, so that they go when they leave the file.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Record {
+    labels: Vec<String>,
+    taints: Vec<Value>,
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn is_ready(node: &Value) -> bool {
+    items(&node["status"]["conditions"]).any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
+
+/// The node with the labels and taints of the file.
+fn marked(mut node: Value, machine: &Machine, before: &Record) -> Value {
+    if let Some(labels) = node["metadata"]["labels"].as_object_mut() {
+        labels.retain(|key, _| machine.labels.contains_key(key) || !before.labels.contains(key));
+    }
+    machine.labels.iter().for_each(|(key, value)| node["metadata"]["labels"][key] = json!(value));
+    let is_same = |a: &Value, b: &Value, fields: &[&str]| {
+        fields.iter().all(|field| a[field].as_str().unwrap_or_default() == b[field].as_str().unwrap_or_default())
+    };
+    let wanted = || machine.taints.iter().map(|(_, taint)| taint);
+    let is_wanted = |taint: &Value| wanted().any(|one| is_same(one, taint, &["key", "effect", "value"]));
+    let is_ours = |taint: &Value| wanted().chain(&before.taints).any(|one| is_same(one, taint, &["key", "effect"]));
+    let mut taints: Vec<Value> =
+        items(&node["spec"]["taints"]).filter(|taint| is_wanted(taint) || !is_ours(taint)).cloned().collect();
+    let missing: Vec<Value> =
+        wanted().filter(|one| !taints.iter().any(|taint| is_same(one, taint, &["key", "effect"]))).cloned().collect();
+    taints.extend(missing);
+    if !taints.iter().eq(items(&node["spec"]["taints"])) {
+        node["spec"]["taints"] = taints.into();
+    }
+    node
+}
+
+impl Api<'_> {
+    pub async fn node_names(&self) -> Result<Vec<String>, Error> {
+        let nodes = self.get(NODES).await?;
+        Ok(items(&nodes["items"]).filter_map(|node| node["metadata"]["name"].as_str()).map(str::to_owned).collect())
+    }
+
+    /// The status may be older than the node's process, so that has to answer too.
+    pub async fn check_node(&self, name: &str) -> Result<(), Error> {
+        if !is_ready(&self.get(&format!("{NODES}/{name}")).await?) {
+            return Err(Error::Api(format!("the node {name} is not Ready")));
+        }
+        self.send("GET", &format!("{NODES}/{name}/proxy/pods"), &Value::Null, &[]).await.map(drop)
+    }
+
+    /// Returns whether the node's labels or taints differ from the file's, and sets them if it `writes`.
+    pub async fn mark(&self, name: &str, machine: &Machine, writes: bool) -> Result<bool, Error> {
+        let (path, records_path) = (format!("{NODES}/{name}"), format!("{RECORDS}/{RECORDS_NAME}"));
+        let (node, mut records) = (self.get(&path).await?, self.get(&records_path).await?);
+        let before: Record =
+            records["data"][name].as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let taints = machine.taints.iter().map(|(_, taint)| taint.clone()).collect();
+        let (record, wanted) = (
+            Record { labels: machine.labels.keys().cloned().collect(), taints },
+            marked(node.clone(), machine, &before),
+        );
+        if writes && wanted != node {
+            self.send("PUT", &path, &wanted, &[]).await.map(drop)?;
+        }
+        if writes && record != before {
+            let (method, path) = if records.is_null() { ("POST", RECORDS) } else { ("PUT", records_path.as_str()) };
+            (records["metadata"]["name"], records["data"][name]) =
+                (json!(RECORDS_NAME), json!(json!(record).to_string()));
+            self.send(method, path, &records, &[]).await.map(drop)?;
+        }
+        Ok(wanted != node || record != before)
+    }
+
+    /// Closes a node and evicts its pods. Fails as long as some are left.
+    pub async fn drain(&self, name: &str) -> Result<(), Error> {
+        let path = format!("{NODES}/{name}");
+        let mut node = self.get(&path).await?;
+        if !node.is_null() && node["spec"]["unschedulable"] != true {
+            node["spec"]["unschedulable"] = json!(true);
+            self.send("PUT", &path, &node, &[]).await.map(drop)?;
+        }
+        let (pods, mut left) =
+            (self.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}")).await?, Vec::new());
+        for metadata in items(&pods["items"]).map(|pod| &pod["metadata"]) {
+            // The owner of a static pod is its Node.
+            let stays = items(&metadata["ownerReferences"])
+                .any(|owner| owner["kind"] == "DaemonSet" || owner["kind"] == "Node");
+            let is_going = !metadata["deletionTimestamp"].is_null();
+            // A dead node never confirms the end of its pods.
+            if stays || (is_going && !is_ready(&node)) {
+                continue;
+            }
+            let [namespace, pod] = ["namespace", "name"].map(|field| metadata[field].as_str().unwrap_or_default());
+            let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}});
+            let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction");
+            let is_held = !is_going && self.send("POST", &path, &eviction, &[404, 429]).await? == Err(429);
+            left.push(format!(
+                "{namespace}/{pod}{}",
+                if is_held { " (its disruption budget forbids the eviction)" } else { "" }
+            ));
+        }
+        if left.is_empty() { Ok(()) } else { Err(Error::Api(format!("{name} still has the pods {}", left.join(", ")))) }
+    }
+
+    pub async fn delete_node(&self, name: &str) -> Result<(), Error> {
+        self.send("DELETE", &format!("{NODES}/{name}"), &json!({}), &[404]).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_labels_and_taints_of_the_file_are_replaced() {
+        let taint = |key: &str, value: &str| json!({"key": key, "value": value, "effect": "NoSchedule"});
+        let node = |labels, taints: &[Value]| json!({"metadata": {"labels": labels}, "spec": {"taints": taints}});
+        let labels = [("new".to_owned(), "1".to_owned())].into();
+        let machine = Machine { labels, taints: vec![(String::new(), taint("a", "2"))], ..Machine::default() };
+        let before = Record { labels: vec!["old".to_owned()], taints: vec![taint("gone", "")] };
+        let found = node(json!({"old": "1", "own": "1"}), &[taint("a", "1"), taint("own", ""), taint("gone", "")]);
+        let expected = node(json!({"own": "1", "new": "1"}), &[taint("own", ""), taint("a", "2")]);
+        assert_eq!(marked(found, &machine, &before), expected);
+        assert_eq!(marked(expected.clone(), &machine, &before), expected);
+    }
+}

@@ -1,0 +1,83 @@
+//! Encryption in the format of age, so that its own program opens a backup too.
+#![allow(deprecated)] // The library prefers post-quantum keys, which the age of current distributions cannot read.
+
+use std::io::{self, Read, Write};
+use std::str::FromStr;
+
+use age::secrecy::ExposeSecret as _;
+use age::x25519;
+use backup::ArchiveError;
+
+use crate::Error;
+
+/// The public part of a recovery key: `age1…`.
+#[derive(Clone, Debug)]
+pub struct Recipient(x25519::Recipient);
+
+impl FromStr for Recipient {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let why = "not a public key of age (age1…); `coracle snapshot keygen` creates one";
+        text.parse().map(Self).map_err(|_| Error::Key(why.to_owned()))
+    }
+}
+
+impl std::fmt::Display for Recipient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Encrypts everything that `fill` writes.
+pub(crate) fn encrypt<W: Write>(
+    recipients: &[Recipient],
+    output: W,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<W> {
+    let recipients = recipients.iter().map(|recipient| &recipient.0 as &dyn age::Recipient);
+    let mut writer = age::Encryptor::with_recipients(recipients).map_err(io::Error::other)?.wrap_output(output)?;
+    fill(&mut writer)?;
+    writer.finish()
+}
+
+/// The secret keys of a file from `coracle snapshot keygen` or `age-keygen`.
+pub struct RecoveryKey(Vec<x25519::Identity>);
+
+impl RecoveryKey {
+    /// Returns the text of a new key's file, and its public part.
+    pub fn generate() -> (String, Recipient) {
+        let key = x25519::Identity::generate();
+        (
+            format!("# public key: {}\n{}\n", key.to_public(), key.to_string().expose_secret()),
+            Recipient(key.to_public()),
+        )
+    }
+
+    pub fn parse(text: &str) -> Result<Self, Error> {
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let keys = lines.map(str::parse).collect::<Result<Vec<_>, _>>().ok().filter(|keys| !keys.is_empty());
+        keys.map(Self).ok_or_else(|| Error::Key("not a secret key of age (AGE-SECRET-KEY-1…)".to_owned()))
+    }
+
+    /// Decrypts the object at `location` while `read` reads it.
+    pub(crate) fn open<T>(
+        &self,
+        location: String,
+        encrypted: &[u8],
+        read: impl FnOnce(&mut dyn Read) -> Result<T, ArchiveError>,
+    ) -> Result<T, Error> {
+        let damaged = |why: &dyn std::fmt::Display| ArchiveError::Damaged { offset: 0, detail: why.to_string() };
+        let keys = self.0.iter().map(|key| key as &dyn age::Identity);
+        let outcome = match age::Decryptor::new_buffered(encrypted).and_then(|decryptor| decryptor.decrypt(keys)) {
+            Ok(mut plain) => read(&mut plain),
+            Err(age::DecryptError::NoMatchingKeys) => return Err(Error::WrongKey(location)),
+            Err(error) => Err(damaged(&error)),
+        };
+        outcome.map_err(|why| match why {
+            // The data is in memory, so only the decryption can fail.
+            ArchiveError::Io(error) => Error::Bucket { location, why: format!("it is damaged: {error}") },
+            why => Error::Unusable { location, why },
+        })
+    }
+}

@@ -1,0 +1,86 @@
+//! The HTTP client of `object_store`, with Coracle's TLS provider and proxy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use component_base::proxy;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http_body_util::BodyExt as _;
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
+    HttpService,
+};
+use tokio::net::TcpStream;
+use tower::util::ServiceFn;
+use tower::{BoxError, ServiceExt as _};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+type Dialling = BoxFuture<'static, Result<TokioIo<TcpStream>, BoxError>>;
+type Connector = hyper_rustls::HttpsConnector<ServiceFn<fn(http::Uri) -> Dialling>>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Transport(legacy::Client<Connector, HttpRequestBody>);
+
+fn dial(url: http::Uri) -> Dialling {
+    let mut direct = legacy::connect::HttpConnector::new();
+    direct.enforce_http(false);
+    direct.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    direct.set_keepalive(Some(KEEP_ALIVE));
+    async move {
+        if url.scheme_str() == Some("https")
+            && let Some(stream) = proxy::tunnel(url.host().unwrap_or_default(), url.port_u16().unwrap_or(443)).await
+        {
+            return Ok(TokioIo::new(stream?));
+        }
+        Ok(direct.oneshot(url).await?)
+    }
+    .boxed()
+}
+
+impl Transport {
+    /// Trusts the system's authorities and those in `authority`, or, unless it `verifies`, everybody.
+    pub fn new(authority: Option<&[u8]>, verifies: bool) -> Result<Self, BoxError> {
+        let tls = if verifies {
+            let mut roots = rustls::RootCertStore::empty();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            let given = authority.map(pki::tls::certs_from_pem).transpose()?.unwrap_or_default();
+            if roots.add_parsable_certificates(given).0 == 0 && authority.is_some() {
+                return Err("the file of the endpoint's CA has no certificate".into());
+            }
+            let builder = rustls::ClientConfig::builder_with_provider(pki::tls::provider());
+            builder.with_safe_default_protocol_versions()?.with_root_certificates(Arc::new(roots))
+        } else {
+            pki::tls::unverified_client()?
+        };
+        let connector = hyper_rustls::HttpsConnectorBuilder::new()
+            .with_tls_config(tls.with_no_client_auth())
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(tower::service_fn(dial as fn(http::Uri) -> Dialling));
+        Ok(Self(legacy::Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector)))
+    }
+}
+
+#[async_trait]
+impl HttpService for Transport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let response = self.0.request(request).await.map_err(|error| {
+            HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, error)
+        })?;
+        let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}

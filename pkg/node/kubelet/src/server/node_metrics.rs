@@ -1,0 +1,62 @@
+//! `/metrics`: the counters of this process, and the present state of the node.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::Path;
+
+use jiff::Timestamp;
+use kubelet_base::pod::PodExt as _;
+
+use super::stats::{family, labels, volume_metrics};
+use crate::kubelet::Kubelet;
+
+pub async fn render(kubelet: &Kubelet) -> String {
+    // The rules for the availability of the API take these from every target.
+    let mut out = component_base::metrics::render_plain_of(|name| !name.starts_with("apiserver_"));
+    let mut gauge = |name: &str, help: &str, samples: Vec<(String, i64)>| {
+        family(&mut out, name, "gauge", help);
+        for (labels, value) in samples {
+            // Writing to a String cannot fail.
+            let _ = writeln!(out, "{name}{labels} {value}");
+        }
+    };
+    gauge("kubelet_node_name", "The node's name", vec![(labels(&[("node", &kubelet.config.node_name)]), 1)]);
+    let uids: Vec<String> = kubelet.pods().iter().map(|pod| pod.uid().to_owned()).collect();
+    let states: Vec<Vec<&str>> = uids.iter().map(|uid| container_states(kubelet, uid)).collect();
+    let running = states.iter().filter(|states| states.contains(&"running")).count();
+    gauge("kubelet_running_pods", "Pods with a running container", vec![(String::new(), running as i64)]);
+    let containers = count(states.iter().flatten().map(|state| labels(&[("container_state", state)])));
+    gauge("kubelet_running_containers", "Containers by state", containers);
+    let volumes = uids.iter().flat_map(|uid| volume_plugins(&kubelet.folders().pod(uid).join("volumes")));
+    let volumes = count(volumes.map(|plugin| labels(&[("plugin_name", &plugin), ("state", "actual_state_of_world")])));
+    gauge("volume_manager_total_volumes", "Volumes of pods", volumes);
+    for (role, identity) in kubelet.config.server.iter().flat_map(|server| &server.certificates) {
+        let facts = identity.certificate().and_then(|certificate| pki::inspect::certificate_facts(&certificate));
+        let left = facts.map(|facts| (String::new(), facts.not_after - Timestamp::now().as_second()));
+        let name = format!("kubelet_certificate_manager_{role}_ttl_seconds");
+        gauge(&name, "Time until the certificate expires", left.into_iter().collect());
+    }
+    out + &volume_metrics(kubelet).await
+}
+
+fn container_states(kubelet: &Kubelet, uid: &str) -> Vec<&'static str> {
+    let status = kubelet.statuses.get(uid).unwrap_or_default();
+    let all = [status.init_container_statuses, status.container_statuses, status.ephemeral_container_statuses];
+    let states = all.into_iter().flatten().flatten().filter_map(|container| container.state);
+    states.filter_map(|state| state.running.map(|_| "running").or(state.terminated.map(|_| "exited"))).collect()
+}
+
+/// The plugin of each volume in a pod's folder.
+fn volume_plugins(folder: &Path) -> Vec<String> {
+    let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let of = |plugin: std::fs::DirEntry| {
+        vec![plugin.file_name().to_string_lossy().replace('~', "/"); entries(&plugin.path()).count()]
+    };
+    entries(folder).flat_map(of).collect()
+}
+
+fn count(all: impl Iterator<Item = String>) -> Vec<(String, i64)> {
+    let mut counts = BTreeMap::new();
+    all.for_each(|labels| *counts.entry(labels).or_default() += 1);
+    counts.into_iter().collect()
+}
