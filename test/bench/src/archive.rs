@@ -12,7 +12,8 @@ use crate::load::config_map;
 use crate::report::Report;
 use crate::subject::Processes;
 
-const ROUNDS: usize = 3;
+/// Single runs differ by more than the archive costs.
+const ROUNDS: usize = 7;
 /// The store's history holds far fewer, so the archive has to keep up.
 const WRITES: usize = 150_000;
 

@@ -12,6 +12,7 @@ use kube::api::{Api, ListParams, ObjectMeta, PostParams};
 use super::clients::kube_client;
 use super::in_namespace;
 use crate::cluster::Cluster;
+use crate::kubectl::eventually;
 
 const ROUNDS: usize = 20;
 const CREATES: usize = 1000;
@@ -33,7 +34,11 @@ pub fn twenty_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
         for round in 0..ROUNDS {
             // Varies between early and late in the load, to hit different moments.
             let moment = Duration::from_millis(20 + (round as u64 * 97) % 1500);
+            let count = || acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len();
+            let earlier = count();
             let load = runtime.spawn(create_many(cluster.kubeconfig.clone(), round, acknowledged.clone()));
+            // On a busy machine, the first answer may come later than any of the moments.
+            eventually(Duration::from_secs(30), || (count() > earlier).then_some(()).context("no create succeeds"))?;
             std::thread::sleep(moment);
             cluster.kill()?;
             runtime.block_on(load)?.context("the load could not start")?;
