@@ -1,5 +1,6 @@
 //! Joining: valid machines get in, and every refusal is one clear line that changes neither the cluster nor the host.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -64,9 +65,11 @@ fn bad_joins(hosts: &[Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
     let other = format!("K10{}::server:abc", "0".repeat(64));
     let elsewhere = format!("https://{}:6444", hosts[0].address);
     let agent_only = hosts[0].coracle("token create --ttl 10m")?;
-    // The cluster's own last write comes after its node is Ready.
-    let dns = "get endpointslices -n kube-system -o 'jsonpath={.items[*].endpoints[*].addresses}'";
-    k.until(LIMIT, dns, |addresses| !addresses.trim().is_empty())?;
+    // The cluster's own last writes give its Services their endpoints, in any order.
+    for service in ["kube-dns", "kube-scheduler", "kube-controller-manager"] {
+        let slices = format!("get endpointslices -n kube-system -l kubernetes.io/service-name={service}");
+        k.until(LIMIT, &format!("{slices} -o jsonpath={{..addresses}}"), |addresses| !addresses.trim().is_empty())?;
+    }
     let before = state(&hosts[0], k)?;
     let cases: &[(String, &[&str])] = &[
         (format!("agent -s {url}"), &["--token", "coracle token create"]),
@@ -100,20 +103,22 @@ fn bad_joins(hosts: &[Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
     wrong_versions(stranger, url, &token)?;
     full_disks(stranger, url, &token)?;
     let after = state(&hosts[0], k)?;
-    ensure!(after == before, "refused joins left traces: {before}\n→ {after}");
+    let traces: Vec<_> = before.symmetric_difference(&after).collect();
+    ensure!(traces.is_empty(), "refused joins left traces; these lines came or went: {traces:#?}");
     ensure!(stranger.run("ls /var/lib/coracle")?.split_whitespace().eq(["agent"]), "a refused join left something");
     ensure!(k.run("get nodes -o name")?.lines().count() == 1, "a refused join left a node");
     Ok(())
 }
 
 /// Returns the members and all objects with their revisions, without those that change by themselves.
-fn state(server: &Host, k: &Kubectl) -> anyhow::Result<String> {
+fn state(server: &Host, k: &Kubectl) -> anyhow::Result<BTreeSet<String>> {
     let columns = "custom-columns=K:.kind,S:.metadata.namespace,N:.metadata.name,R:.metadata.resourceVersion";
     let kinds = "secrets,configmaps,serviceaccounts,endpointslices,certificatesigningrequests,clusterrolebindings";
     let objects = k.run(&format!("get {kinds} -A --no-headers -o {columns}"))?;
     let status = eventually(LIMIT, || server.coracle("status"))?;
     let members: String = status.lines().flat_map(|line| line.split_whitespace().take(3)).collect();
-    Ok(members + &k.run("get nodes -o name")? + &objects)
+    let nodes = k.run("get nodes -o name")?;
+    Ok(nodes.lines().chain(objects.lines()).map(str::to_owned).chain([members]).collect())
 }
 
 /// Joins with a clock an hour behind and an hour ahead, using a stand-in for the C library's clock.
