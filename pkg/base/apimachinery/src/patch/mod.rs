@@ -10,6 +10,7 @@ mod strategic_order;
 mod strategic_tests;
 
 use json_patch::PatchOperation;
+use json_patch::jsonptr::Pointer;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
@@ -25,6 +26,8 @@ pub use schema::{
 pub const JSON_PATCH_OPERATIONS_MAX: usize = 10_000;
 /// Size limit for everything that a patch copies, in bytes. As upstream, it equals the limit for bodies.
 const JSON_PATCH_COPIED_MAX: usize = 3 * 1024 * 1024;
+/// Limit for the list items that a patch's insertions and removals move aside. Their number is quadratic in its size.
+const JSON_PATCH_SHIFTED_MAX: usize = 20_000_000;
 
 /// The four formats of patches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,13 +109,20 @@ impl JsonPatch {
 #[derive(Default)]
 struct Growth {
     copied: usize,
+    shifted: usize,
     /// The weight of copies, and of values that moved to a deeper place: both have to be walked.
     allowance: Allowance,
 }
 
 impl Growth {
-    /// Refuses an operation that makes `object` too large or too deep.
+    /// Refuses an operation that makes `object` too large or too deep, or the patch too slow.
     fn note(&mut self, operation: &PatchOperation, object: &Value) -> ApiResult<()> {
+        self.shifted += shifted(operation, object);
+        if self.shifted > JSON_PATCH_SHIFTED_MAX {
+            return Err(ApiError::request_too_large(format!(
+                "Request entity too large: the JSON patch shifts more than {JSON_PATCH_SHIFTED_MAX} list items; replace the whole list instead"
+            )));
+        }
         let levels = operation.path().count();
         let added = match operation {
             PatchOperation::Add(add) => Some(&add.value),
@@ -127,6 +137,19 @@ impl Growth {
         }
         let is_heavy = self.allowance.spend(weight(added)).is_err() || self.copied > JSON_PATCH_COPIED_MAX;
         if is_heavy || levels + depth(added, DEPTH_MAX) > DEPTH_MAX { Err(unprocessable()) } else { Ok(()) }
+    }
+}
+
+/// The number of list items that follow the places where the operation inserts or removes one.
+fn shifted(operation: &PatchOperation, object: &Value) -> usize {
+    let following = |path: &Pointer| {
+        let (parent, index) = path.split_back()?;
+        object.pointer(parent.as_str())?.as_array()?.len().checked_sub(index.encoded().parse().ok()?)
+    };
+    match operation {
+        PatchOperation::Replace(_) | PatchOperation::Test(_) => 0,
+        PatchOperation::Move(moved) => following(&moved.from).unwrap_or(0) + following(&moved.path).unwrap_or(0),
+        _ => following(operation.path()).unwrap_or(0),
     }
 }
 
@@ -292,5 +315,22 @@ mod tests {
             let patch = json!([{ "op": op, "path": "/a".repeat(70), "value": tree }]).to_string();
             assert_eq!(json_patch(&mut tree.clone(), patch.as_bytes()).unwrap_err().code(), 422);
         }
+    }
+
+    #[test]
+    fn a_patch_cannot_shift_a_long_list_again_and_again() {
+        let outcome = |operation: Value, count: usize| {
+            let patch = Value::from(vec![operation; count]).to_string();
+            json_patch(&mut json!({"a": vec![0; 100_000]}), patch.as_bytes()).map_err(|error| error.code())
+        };
+        for operation in [
+            json!({"op": "add", "path": "/a/0", "value": 1}),
+            json!({"op": "remove", "path": "/a/0"}),
+            json!({"op": "copy", "from": "/a/9", "path": "/a/0"}),
+            json!({"op": "move", "from": "/a/0", "path": "/a/-"}),
+        ] {
+            assert_eq!((outcome(operation.clone(), 100), outcome(operation, 1000)), (Ok(()), Err(413)));
+        }
+        assert_eq!(outcome(json!({"op": "add", "path": "/a/-", "value": 1}), 10_000), Ok(()));
     }
 }
