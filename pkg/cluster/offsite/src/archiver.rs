@@ -170,6 +170,10 @@ impl<R: Fn(&str, &str)> Archiver<R> {
         };
         let is_current = |one: &Listed| one.header.cluster == Some(self.cluster()) && one.header.revision >= start;
         if !bases.iter().any(|one| is_current(one) && age(one) < BASE_AGE_MAX) {
+            // Names count seconds, and an upload would replace a base of the same name.
+            if bases.iter().any(|one| age(one).is_zero()) {
+                sleep(Duration::from_secs(1)).await;
+            }
             let saved = self.keeper.save(BASE, Arc::default()).await?;
             let uploaded = self.offsite.upload(self.keeper.folder(), &saved).await;
             self.keeper.prune(BASE, 0).await?;

@@ -161,6 +161,15 @@ async fn the_next_archiver_goes_on_without_a_gap() {
     // The next one sees that no snapshot follows the gap.
     world.archive("d", LIMIT).await;
     assert_eq!(world.offsite.bucket.snapshots().await.unwrap().len(), 2);
+    // Beyond the retention, only the newest base stays, with the changes after it.
+    let newest = world.offsite.bucket.snapshots().await.unwrap().remove(1);
+    eventually(async || {
+        world.archive(&format!("e{}", world.keeper.storage().revision().get()), Duration::ZERO).await;
+        world.offsite.bucket.snapshots().await.unwrap() == std::slice::from_ref(&newest)
+    })
+    .await;
+    let left = segments::list(&world.offsite.bucket, world.cluster()).await.unwrap();
+    assert!(left.iter().all(|segment| segment.to > newest.header.revision) && world.latest().await.is_ok());
 }
 
 #[tokio::test]
