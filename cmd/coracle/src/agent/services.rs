@@ -32,6 +32,7 @@ pub fn start_peer_checks(node: &LocalNode, informers: Informers, shutdown: &Shut
 pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditions, shutdown: &Shutdown) {
     let health = conditions.follow(proxy::CONDITION, node.is_disabled("proxy"));
     if node.is_disabled("proxy") {
+        shutdown.spawn(proxy::remove_rules());
         return;
     }
     let config = proxy::Config {
@@ -71,6 +72,7 @@ pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions:
 /// Enforces network policies, unless another CNI plugin does.
 pub fn start_policies(node: &LocalNode, client: Client, shutdown: &Shutdown) -> Option<network_policy::Gate> {
     if node.options.flannel_backend() == "none" {
+        shutdown.spawn(network_policy::remove_rules());
         return None;
     }
     if node.is_disabled("network-policy") {

@@ -26,7 +26,7 @@ use std::net::IpAddr;
 
 use client::{Informers, Scope};
 use component_base::Shutdown;
-use families::PerFamily;
+use families::{Family, PerFamily};
 use ipnet::IpNet;
 use reachability::Peers;
 use tokio::sync::watch;
@@ -51,6 +51,13 @@ pub struct Config {
     pub peers: Peers,
     /// Receives whether the rules are in force, or why not.
     pub health: watch::Sender<Option<Result<(), String>>>,
+}
+
+/// Removes the rules of an earlier start, whose endpoints would go stale, from a node that has another proxy now.
+pub async fn remove_rules() {
+    for family in Family::BOTH {
+        nft::remove(&ruleset::table(family)).await;
+    }
 }
 
 /// Keeps the node's rules in sync with the cluster's Services until `shutdown`.

@@ -105,17 +105,21 @@ fn ignores_strangers(server: &Host) -> anyhow::Result<()> {
 
 /// The pods of an agent without DNS use the Service. A server without DNS removes it.
 fn without_dns(k: &Kubectl, server: &mut Host, agent: &mut Host) -> anyhow::Result<()> {
-    let disable = |host: &mut Host| {
+    let disable = |host: &mut Host, parts: &str| {
         host.terminate()?;
-        host.launch(&format!("{} --disable=dns", host.launched()))
+        host.launch(&format!("{} --disable={parts}", host.launched()))
     };
     k.run("-n kube-system delete service kube-dns")?;
-    disable(agent)?;
+    disable(agent, "dns")?;
     k.until(LIMIT, "get node agent-1 -o jsonpath={.status.conditions[*].type}", |types| !types.contains("DNS"))?;
     dns_endpoints(k, 2)?;
     serves(agent, 3)?;
     ensure!(!agent.run("nft list tables")?.contains("coracle_dns"), "the rules of DNS stay");
-    disable(server)?;
+    disable(server, "dns,proxy")?;
+    eventually(LIMIT, || {
+        ensure!(!server.run("nft list tables")?.contains("coracle_proxy"), "the rules of Services stay");
+        Ok(())
+    })?;
     k.until(LIMIT, "-n kube-system get services,endpointslices -o name", |names| !names.contains("kube-dns")).map(drop)
 }
 
