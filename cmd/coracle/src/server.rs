@@ -116,10 +116,15 @@ struct Checked {
     peer_listener: Option<TcpListener>,
 }
 
-async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<Checked> {
+/// The checks that need no port and change nothing, so they can run beside a server.
+pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::Offsite>> {
     options.network.check().map_err(anyhow::Error::msg)?;
     options.store.timing()?;
-    let offsite = options.offsite.open()?;
+    options.offsite.open()
+}
+
+async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<Checked> {
+    let offsite = check_values(options)?;
     let authentication = Authentication::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;
     let security = Security::read(options, shutdown).await?;

@@ -2,10 +2,9 @@
 
 use std::ffi::OsString;
 use std::io::{IsTerminal as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use auth::bootstrap::joining::SERVERS_PATH;
 use clap::{CommandFactory as _, Parser as _};
 use fleet::{ClusterFile, Fleet, Program};
@@ -55,8 +54,7 @@ pub async fn run(ClusterArguments { file: path, timeout, command }: ClusterArgum
 /// The file is private, because settings can have secrets.
 fn init(path: &Path) -> anyhow::Result<()> {
     let text = fleet::TEMPLATE.replace("VERSION", env!("CARGO_PKG_VERSION"));
-    let created = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    created.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())?;
+    super::create_private(path, &text)?;
     println!("Wrote {}. Put in your machines, then run `coracle cluster plan`.", path.display());
     Ok(())
 }
@@ -88,11 +86,7 @@ pub fn check_settings(role: &str, file: &Path) -> anyhow::Result<()> {
     let first_lines =
         |error: clap::Error| error.to_string().trim_start_matches("error: ").split("\n\n").take(1).collect::<String>();
     match parsed.map_err(|error| anyhow::Error::msg(first_lines(error)))?.command {
-        Command::Server(options) => {
-            options.network.check().map_err(anyhow::Error::msg)?;
-            options.store.timing()?;
-            options.offsite.open().map(drop)
-        }
+        Command::Server(options) => crate::server::check_values(&options).map(drop),
         _ => Ok(()),
     }
 }

@@ -1,11 +1,9 @@
-//! Reads the values of a configuration file as text, just as they were written. YAML would read `0644` as a number and
-//! lose the zero.
+//! Reads the values of a configuration file as text, just as they were written.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use anyhow::anyhow;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+use apimachinery::text::{yaml_as_text, yaml_fault};
 use serde_json::Value;
 
 /// The value of a key.
@@ -18,6 +16,15 @@ pub enum Setting {
 }
 
 impl Setting {
+    fn of(value: Value) -> Self {
+        let items = match value {
+            Value::Array(items) => items,
+            single => vec![single],
+        };
+        let texts = items.iter().filter(|item| !item.is_null()).map(|item| item.as_str().map(str::to_owned));
+        texts.collect::<Option<_>>().map_or(Self::Map, Self::Texts)
+    }
+
     /// Appends the values of `other`.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
@@ -34,49 +41,11 @@ pub fn parse(bytes: &[u8]) -> anyhow::Result<BTreeMap<String, Setting>> {
     if text.trim().is_empty() {
         return Ok(BTreeMap::new());
     }
-    let explained = |error: serde_saphyr::Error| {
-        anyhow!("not a YAML map of flag names: {}", apimachinery::text::yaml_fault(&error))
-    };
-    // Lists must be known before values are read as text.
-    let shapes: Option<BTreeMap<String, Value>> = serde_saphyr::from_str(&text).map_err(explained)?;
-    let Some(shapes) = shapes else { return Ok(BTreeMap::new()) };
-    serde_saphyr::with_deserializer_from_str(&text, |yaml| Texts(&shapes).deserialize(yaml)).map_err(explained)
-}
-
-/// Reads a map as text, given the shape of each value.
-struct Texts<'a>(&'a BTreeMap<String, Value>);
-
-impl<'de> DeserializeSeed<'de> for Texts<'_> {
-    type Value = BTreeMap<String, Setting>;
-
-    fn deserialize<D: Deserializer<'de>>(self, yaml: D) -> Result<Self::Value, D::Error> {
-        yaml.deserialize_map(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Texts<'_> {
-    type Value = BTreeMap<String, Setting>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a map of flag names")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut settings = BTreeMap::new();
-        while let Some(key) = map.next_key::<String>()? {
-            let setting = match self.0.get(&key) {
-                Some(Value::Object(_)) => map.next_value::<IgnoredAny>().map(|_| Setting::Map)?,
-                Some(Value::Array(items)) if items.iter().any(|item| item.is_object() || item.is_array()) => {
-                    map.next_value::<IgnoredAny>().map(|_| Setting::Map)?
-                }
-                Some(Value::Array(_)) => {
-                    Setting::Texts(map.next_value::<Vec<Option<String>>>()?.into_iter().flatten().collect())
-                }
-                _ => Setting::Texts(map.next_value::<Option<String>>()?.into_iter().collect()),
-            };
-            settings.insert(key, setting);
-        }
-        Ok(settings)
+    let fault = |why: &str| anyhow!("not a YAML map of flag names: {why}");
+    match yaml_as_text(&text).map_err(|error| fault(&yaml_fault(&error)))? {
+        Value::Null => Ok(BTreeMap::new()),
+        Value::Object(keys) => Ok(keys.into_iter().map(|(key, value)| (key, Setting::of(value))).collect()),
+        _ => Err(fault("each line must look like `name: value`")),
     }
 }
 

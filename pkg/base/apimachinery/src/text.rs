@@ -1,6 +1,10 @@
 //! Decodes texts as saved by editors and shells: UTF-8, or UTF-16 with a byte-order mark. YAML allows both.
 
+mod scalars;
+
 use std::borrow::Cow;
+
+pub use scalars::yaml_as_text;
 
 /// The bytes are not valid text; contains the first invalid line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

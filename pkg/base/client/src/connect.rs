@@ -106,17 +106,7 @@ fn client_of(config: &Config, agent: &str) -> Result<Client, Error> {
     http.enforce_http(false);
     http.set_nodelay(true);
     http.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let connector = tower::service_fn(move |url: http::Uri| {
-        let direct = http.clone();
-        async move {
-            if url.scheme_str() == Some("https")
-                && let Some(stream) = proxy::tunnel(url.host().unwrap_or_default(), url.port_u16().unwrap_or(443)).await
-            {
-                return Ok(hyper_util::rt::TokioIo::new(stream?));
-            }
-            Ok::<_, BoxError>(tower::ServiceExt::oneshot(direct, url).await?)
-        }
-    });
+    let connector = tower::service_fn(move |url| proxy::connect(http.clone(), url));
     let transport = transport(tls_config(config)?, connector, KEEP_ALIVE);
 
     let auth = |e| Error::Auth(Box::new(e));

@@ -8,8 +8,9 @@ use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tower::ServiceExt as _;
+use tower::{BoxError, ServiceExt as _};
 
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
@@ -75,6 +76,16 @@ impl Proxies {
 /// Connects to an HTTPS server through the proxy. `None` if the server is to be reached directly.
 pub async fn tunnel(host: &str, port: u16) -> Option<io::Result<TcpStream>> {
     OF_PROCESS.get()?.tunnel(host, port).await
+}
+
+/// Connects to the server of `url` through the proxy if there is one for it, and otherwise with `direct`.
+pub async fn connect(direct: HttpConnector, url: Uri) -> Result<TokioIo<TcpStream>, BoxError> {
+    if url.scheme_str() == Some("https")
+        && let Some(stream) = tunnel(url.host().unwrap_or_default(), url.port_u16().unwrap_or(443)).await
+    {
+        return Ok(TokioIo::new(stream?));
+    }
+    Ok(direct.oneshot(url).await?)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use serde_json::{Map, Value};
 
 use crate::ssh::Login;
-use crate::{Error, Program, yaml};
+use crate::{Error, Program};
 
 pub const TEMPLATE: &str = include_str!("template.yaml");
 
@@ -82,7 +82,8 @@ impl ClusterFile {
     }
 
     fn parse(text: &str, path: &Path, program: Program) -> Result<Self, Error> {
-        let top = yaml::as_text(text).map_err(|error| Error::file(path)(apimachinery::text::yaml_fault(&error)))?;
+        let top = apimachinery::text::yaml_as_text(text)
+            .map_err(|error| Error::file(path)(apimachinery::text::yaml_fault(&error)))?;
         let mut reader = Reader { folder: path.parent().unwrap_or(Path::new("")), program, problems: Vec::new() };
         let file = reader.file(&top);
         Error::unless_empty(reader.problems.iter().map(|problem| format!("{}: {problem}", path.display())).collect())?;

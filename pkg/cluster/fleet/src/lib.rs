@@ -16,7 +16,6 @@ mod nodes;
 mod plan;
 mod release;
 mod ssh;
-mod yaml;
 
 pub use error::Error;
 pub use file::{ClusterFile, TEMPLATE};

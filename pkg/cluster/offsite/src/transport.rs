@@ -16,8 +16,8 @@ use object_store::client::{
     HttpService,
 };
 use tokio::net::TcpStream;
+use tower::BoxError;
 use tower::util::ServiceFn;
-use tower::{BoxError, ServiceExt as _};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -33,15 +33,7 @@ fn dial(url: http::Uri) -> Dialling {
     direct.enforce_http(false);
     direct.set_connect_timeout(Some(CONNECT_TIMEOUT));
     direct.set_keepalive(Some(KEEP_ALIVE));
-    async move {
-        if url.scheme_str() == Some("https")
-            && let Some(stream) = proxy::tunnel(url.host().unwrap_or_default(), url.port_u16().unwrap_or(443)).await
-        {
-            return Ok(TokioIo::new(stream?));
-        }
-        Ok(direct.oneshot(url).await?)
-    }
-    .boxed()
+    proxy::connect(direct, url).boxed()
 }
 
 impl Transport {

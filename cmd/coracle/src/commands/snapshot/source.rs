@@ -1,7 +1,5 @@
 //! Finds and reads a snapshot: in a file, in the server's folder, or in the bucket.
 
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
@@ -58,9 +56,7 @@ pub async fn read(source: &SourceOptions, folder: &Path) -> anyhow::Result<(Path
 /// Never replaces a file: its key may be the only one for existing backups.
 pub fn create_key(file: &Path) -> anyhow::Result<()> {
     let (secret, public) = RecoveryKey::generate();
-    let created = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
-    let written = created.and_then(|mut file| file.write_all(secret.as_bytes()).and_then(|()| file.sync_all()));
-    written.with_context(|| file.display().to_string())?;
+    crate::commands::create_private(file, &secret)?;
     eprintln!("Keep {} away from the servers; nothing else opens the backups. The servers need:", file.display());
     println!("snapshot-recipient: {public}");
     Ok(())

@@ -5,7 +5,8 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-pub fn as_text(text: &str) -> Result<Value, serde_saphyr::Error> {
+/// Every scalar of the result is a string or null.
+pub fn yaml_as_text(text: &str) -> Result<Value, serde_saphyr::Error> {
     // Maps and lists must be known before values are read as text.
     let shape: Value = serde_saphyr::from_str(text)?;
     serde_saphyr::with_deserializer_from_str(text, |yaml| Shaped(&shape).deserialize(yaml))
