@@ -19,16 +19,6 @@ MERGE, JSON_PATCH, APPLY = (f"application/{name}" for name in ("merge-patch+json
 # Values that each server chooses for itself. Their presence is compared.
 OWN = {"uid", "auditID", "resourceVersion", "token", "authentication.kubernetes.io/issued-credential-id", "requestReceivedTimestamp", "stageTimestamp"}
 TIME = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
-# The differences that remain, by request and field. docs/conformance.md explains them.
-KNOWN = re.compile("|".join([
-    r"/(token|binding|bindings) \.reviews.*\.managedFields",
-    r"PATCH \S+/scale \.reviews.*\.managedFields\[0\]\.time",
-    r"/configmaps\?fieldSelector=\S+ \.reviews\[\d\]\.request\.name$",
-    r"\.conditions\[0\]\.(observedGeneration|lastProbeTime)$",
-    r"/proxy/a \.events.*\.message$",
-    r"/two\?gracePeriodSeconds=0 \.(reviews\[[23]\]|events\[1\]\.responseObject\.metadata\.(deletion|generation))",
-    r"/namespaces/twin \.(reviews.*\.preconditions\.uid|events.*\.deletionGracePeriodSeconds)$",
-]))
 
 
 def named(api_version: str, kind: str, name: str, **fields: Json) -> Json:
@@ -63,7 +53,7 @@ SCRIPT: list[tuple] = [
     ("PUT", f"{APPS}/deployments/web/scale", named("autoscaling/v1", "Scale", "web", spec={"replicas": 2})),
     ("PATCH", f"{APPS}/deployments/web/scale", {"spec": {"replicas": 3}}, MERGE),
     ("PATCH", f"{APPS}/deployments/web/status", {"status": {"replicas": 1}}, MERGE),
-    *(("POST", f"{CORE}/pods", named("v1", "Pod", name, spec=POD)) for name in ("one", "two", "three")),
+    *(("POST", f"{CORE}/pods", named("v1", "Pod", name, spec=POD)) for name in ("one", "two", "three", "four")),
     ("POST", f"{CORE}/pods/one/binding", named("v1", "Binding", "one", target=TARGET)),
     ("POST", f"{CORE}/bindings", named("v1", "Binding", "two", target=TARGET)),
     ("PATCH", f"{CORE}/pods/one/status", {"status": {"message": "m"}}, MERGE),
@@ -75,6 +65,9 @@ SCRIPT: list[tuple] = [
     ("GET", f"{CORE}/pods/three/proxy/a"),
     ("POST", f"{CORE}/pods/three/eviction", named("policy/v1", "Eviction", "three")),
     ("DELETE", f"{CORE}/pods/two?gracePeriodSeconds=0"),
+    ("DELETE", f"{CORE}/pods/one"),
+    ("DELETE", f"{CORE}/pods/one", {"gracePeriodSeconds": 0}),
+    ("DELETE", f"{CORE}/pods/four"),
     ("POST", TOYS, named("toys.example/v1", "Toy", "one", spec={"replicas": 1})),
     ("PATCH", f"{TOYS}/one/scale", {"spec": {"replicas": 2}}, MERGE),
     ("PATCH", f"{TOYS}/one/status", {"status": {"replicas": 2}}, MERGE),
@@ -164,9 +157,8 @@ def fields(value: Json, path: str = "") -> Iterator[tuple[str, Json]]:
                 yield from fields(inner, f"{path}.{key}")
     elif isinstance(value, list) and value:
         if path.endswith(".managedFields"):
-            # Their order depends on the second in which each was written. Upstream gives those of a scale no time.
-            value = [{**entry, "time": None} if entry.get("subresource") == "scale" else entry for entry in value]
-            value.sort(key=lambda entry: (entry["manager"], entry.get("subresource", "")))
+            # Their order depends on the second in which each was written.
+            value = sorted(value, key=lambda entry: (entry["manager"], entry.get("subresource", "")))
         for index, inner in enumerate(value):
             yield from fields(inner, f"{path}[{index}]")
     else:
@@ -183,20 +175,16 @@ def main(folder: pathlib.Path, *kubeconfigs: str) -> int:
     for name, server in zip(("ours", "theirs"), map(Server, kubeconfigs)):
         prepare(server, f"https://127.0.0.1:{hooks.server_port}", (folder / "hook.crt").read_bytes())
         sides.append(observe(server, folder / f"{name}.audit"))
-    compared = known = differences = 0
+    compared = differences = 0
     for one, other in zip(*sides):
         ours, theirs = dict(fields(one)), dict(fields(other))
         for path in sorted(ours.keys() | theirs.keys()):
             compared += 1
-            if ours.get(path, "missing") == theirs.get(path, "missing"):
-                continue
-            if KNOWN.search(f"{one['request']} {path}"):
-                known += 1
-            else:
+            if ours.get(path, "missing") != theirs.get(path, "missing"):
                 differences += 1
                 print(f"{one['request']} {path}: {ours.get(path, 'missing')!r}, upstream {theirs.get(path, 'missing')!r}")
     counts = ", ".join(f"{sum(len(one[part]) for one in sides[1])} {part}" for part in ("reviews", "events"))
-    print(f"{len(sides[0])} requests, {counts}, {compared} fields, {known} known differences, {differences} others")
+    print(f"{len(sides[0])} requests, {counts}, {compared} fields, {differences} differences")
     return int(differences > 0)
 
 

@@ -50,6 +50,8 @@ pub struct Attributes<'a> {
     pub namespace: &'a str,
     /// Empty on create if the name has yet to be generated.
     pub name: &'a str,
+    /// The client deletes a collection. Rules and expressions see each object's name, but reviews have none.
+    pub is_of_collection: bool,
     pub user: &'a UserInfo,
     /// Nothing is stored; plugins must not have side effects.
     pub dry_run: bool,

@@ -138,6 +138,7 @@ impl Ask {
             subresource: &self.subresource,
             namespace: &self.namespace,
             name: &self.name,
+            is_of_collection: false,
             user: &self.user,
             dry_run: false,
             options: &|| Value::Null,

@@ -101,6 +101,8 @@ pub struct DeleteOptions {
     pub resource_version: Option<String>,
     /// Removes an object that cannot be decoded, bypassing admission and finalizers. Refused for readable objects.
     pub only_unreadable: bool,
+    /// The client deletes a collection, and so has not named the object.
+    pub is_of_collection: bool,
 }
 
 impl DeleteOptions {
@@ -190,8 +192,9 @@ impl crate::Registry {
         (seen.revision().get().to_string() == quota.resource_version()).then_some(Companion { seen, object })
     }
 
-    /// Runs admission for an object that is not stored itself: a TokenRequest, an Eviction or a Binding.
+    /// Runs admission for an object that is not stored itself: an Eviction or a Binding.
     pub async fn admit_create(&self, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) -> ApiResult<()> {
+        self.own_unstored(call, kind, object);
         let review = call.review_as(Operation::Create, kind.clone());
         call.admission.mutate(&review, Some(object), None).await?;
         call.admission.validate(&review, Some(object), None).await

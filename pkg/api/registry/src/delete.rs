@@ -27,6 +27,8 @@ pub struct Deleted {
     pub gone: bool,
 }
 
+type Check<'a> = dyn Fn(&mut Value) -> ApiResult<()> + Send + Sync + 'a;
+
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
@@ -41,62 +43,42 @@ impl Registry {
         &self,
         call: &Call<'_>,
         options: &DeleteOptions,
-        check: &(dyn Fn(&mut Value) -> ApiResult<()> + Send + Sync),
+        check: &Check<'_>,
     ) -> ApiResult<Deleted> {
-        let key = keys::object(call.resource, call.namespace, call.name);
-        let dry: Mutex<Option<(Bytes, bool)>> = Mutex::new(None);
-        let slot = &dry;
-        let outcome = self
-            .storage
-            .guaranteed_update(&key, |current| Box::pin(self.delete_once(call, options, check, current, slot)))
-            .await
-            .map_err(flatten)?;
-        if let Some((body, gone)) = dry.into_inner().unwrap_or_else(PoisonError::into_inner) {
-            return Ok(Deleted { body, gone });
-        }
-        match outcome {
-            Outcome::Deleted(stored) => {
-                self.services.release(call.resource, &stored).await;
-                Ok(Deleted { body: forms::current(call.resource, stored)?.body().clone(), gone: true })
-            }
-            Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) => {
-                Ok(Deleted { body: forms::current(call.resource, stored)?.body().clone(), gone: false })
-            }
-            Outcome::Unchanged(None) => Err(call.not_found()),
+        let (first, next) = self.delete_step(call, options, check, None).await?;
+        let Next::MarkAndRemove { uid } = next else { return Ok(first) };
+        match self.delete_step(call, options, &|_| Ok(()), Some(&uid)).await {
+            // Others may remove a marked pod too.
+            Err(error) if error.reason() == "NotFound" => Ok(Deleted { gone: true, ..first }),
+            second => second.map(|(deleted, _)| deleted),
         }
     }
 
-    async fn delete_once(
+    /// One write. `marked` is the UID of the object if the step before has marked it.
+    async fn delete_step(
         &self,
         call: &Call<'_>,
         options: &DeleteOptions,
-        check: &(dyn Fn(&mut Value) -> ApiResult<()> + Send + Sync),
-        current: Option<StoredObject>,
-        slot: &Mutex<Option<(Bytes, bool)>>,
-    ) -> Result<storage::Change, ApiError> {
-        let Some(stored) = current else { return Err(call.not_found()) };
-        if options.only_unreadable {
-            return if is_readable(&stored) { Err(readable(call)) } else { Ok(storage::Change::Delete) };
+        check: &Check<'_>,
+        marked: Option<&str>,
+    ) -> ApiResult<(Deleted, Next)> {
+        let key = keys::object(call.resource, call.namespace, call.name);
+        let step = Step { call, options, check, marked, decided: Mutex::new((Next::Remove, None)) };
+        let writing = self.storage.guaranteed_update(&key, |current| Box::pin(step.attempt(current)));
+        let outcome = writing.await.map_err(flatten)?;
+        let (next, dry) = step.decided.into_inner().unwrap_or_else(PoisonError::into_inner);
+        if let Some(body) = dry {
+            return Ok((Deleted { body, gone: next != Next::Mark }, Next::Remove));
         }
-        let old = forms::judged(call, &stored)?;
-        check_preconditions(call, options, &old)?;
-        let review = Review { deletion: Some(options), ..call.review(Operation::Delete, call.name) };
-        call.admission.mutate(&review, None, Some(&old)).await?;
-        call.admission.validate(&review, None, Some(&old)).await?;
-        let mut new = old.clone();
-        check(&mut new)?;
-        let next = decide(call, options, &mut new);
-        let change = match next {
-            Next::Remove => storage::Change::Delete,
-            Next::Mark if new == old => storage::Change::Keep,
-            Next::Mark => storage::Change::Put(forms::encode(call.resource, &new, None)?),
+        let (stored, gone) = match outcome {
+            Outcome::Deleted(stored) => {
+                self.services.release(call.resource, &stored).await;
+                (stored, true)
+            }
+            Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) => (stored, false),
+            Outcome::Unchanged(None) => return Err(call.not_found()),
         };
-        if call.dry_run {
-            *slot.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some((answer(call.resource, &new)?, next == Next::Remove));
-            return Ok(storage::Change::Keep);
-        }
-        Ok(change)
+        Ok((Deleted { body: forms::current(call.resource, stored)?.body().clone(), gone }, next))
     }
 
     /// Deletes all objects that `query` selects, or one page if it has a limit. Returns the list.
@@ -109,6 +91,7 @@ impl Registry {
         let scope = Some(call.namespace).filter(|_| call.resource.namespaced && !call.namespace.is_empty());
         self.reach_list(query).await?;
         let page = self.list(call.resource, scope, query)?;
+        let options = &DeleteOptions { is_of_collection: true, ..options.clone() };
         let deletions: Vec<BoxFuture<'_, ApiResult<()>>> =
             page.items.iter().map(|stored| Box::pin(self.delete_listed(call, stored, options)) as _).collect();
         let mut running = stream::iter(deletions).buffer_unordered(COLLECTION_WORKERS);
@@ -119,9 +102,7 @@ impl Registry {
         drop(running);
         failed.map_or(Ok(page), |error| Err(error.into()))
     }
-}
 
-impl Registry {
     async fn delete_listed(&self, call: &Call<'_>, stored: &StoredObject, options: &DeleteOptions) -> ApiResult<()> {
         let (namespace, name) = keys::split(call.resource, stored.key());
         let one = Call { namespace, name, subresource: "", warnings: Mutex::default(), ..*call };
@@ -131,6 +112,57 @@ impl Registry {
             other => other.map(drop),
         }
     }
+}
+
+struct Step<'a> {
+    call: &'a Call<'a>,
+    options: &'a DeleteOptions,
+    check: &'a Check<'a>,
+    marked: Option<&'a str>,
+    /// The decision of the last attempt, and the object if it is a dry run.
+    decided: Mutex<(Next, Option<Bytes>)>,
+}
+
+impl Step<'_> {
+    async fn attempt(&self, current: Option<StoredObject>) -> ApiResult<storage::Change> {
+        let Self { call, options, .. } = *self;
+        let Some(stored) = current else { return Err(call.not_found()) };
+        if options.only_unreadable {
+            return if is_readable(&stored) { Err(readable(call)) } else { Ok(storage::Change::Delete) };
+        }
+        let old = forms::judged(call, &stored)?;
+        match self.marked {
+            Some(uid) if uid != old.uid() => return Err(call.not_found()),
+            Some(_) => {}
+            None => check_preconditions(call, options, &old)?,
+        }
+        let settled = settled(call, options, &old);
+        let review = Review { deletion: Some(&settled), ..call.review(Operation::Delete, call.name) };
+        call.admission.mutate(&review, None, Some(&old)).await?;
+        call.admission.validate(&review, None, Some(&old)).await?;
+        let mut new = old.clone();
+        (self.check)(&mut new)?;
+        let next = decide(call, options, &mut new);
+        let (change, dry) = match next {
+            _ if call.dry_run => (storage::Change::Keep, Some(answer(call.resource, &new)?)),
+            Next::Remove => (storage::Change::Delete, None),
+            _ if new == old => (storage::Change::Keep, None),
+            _ => (storage::Change::Put(forms::encode(call.resource, &new, None)?), None),
+        };
+        *self.decided.lock().unwrap_or_else(PoisonError::into_inner) = (next, dry);
+        Ok(change)
+    }
+}
+
+/// The options as admission sees them: with a pod's grace period, and with the UID of a namespace.
+fn settled(call: &Call<'_>, options: &DeleteOptions, object: &Value) -> DeleteOptions {
+    let grace = call.resource.strategy.grace_period_seconds(object, options.grace_period_seconds);
+    let uid = options.uid.clone().or_else(|| is_namespace(object).then(|| object.uid().to_owned()));
+    DeleteOptions { grace_period_seconds: grace.or(options.grace_period_seconds), uid, ..options.clone() }
+}
+
+fn is_namespace(object: &Value) -> bool {
+    object.kind() == "Namespace" && object.api_version() == "v1"
 }
 
 fn is_readable(stored: &StoredObject) -> bool {
@@ -170,10 +202,21 @@ fn check_preconditions(call: &Call<'_>, options: &DeleteOptions, old: &Value) ->
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 enum Next {
     Remove,
     Mark,
+    /// As on Kubernetes, watchers see the end of a pod's grace period before they see its removal.
+    MarkAndRemove {
+        uid: String,
+    },
+}
+
+impl Next {
+    /// The step for an object that has just been marked with a grace period of `seconds`.
+    fn after_mark(object: &Value, seconds: i64, held: bool) -> Self {
+        if seconds == 0 && !held { Self::MarkAndRemove { uid: object.uid().to_owned() } } else { Self::Mark }
+    }
 }
 
 /// Marks `object` for deletion if it has to wait, and returns the next step.
@@ -186,12 +229,12 @@ fn decide(call: &Call<'_>, options: &DeleteOptions, object: &mut Value) -> Next 
     let requested = options.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
     let grace = call.resource.strategy.grace_period_seconds(object, requested);
     let seconds = grace.unwrap_or(0).max(0);
-    let held = !object.finalizers().is_empty()
-        || (object.kind() == "Namespace" && !object.array_at("spec/finalizers").is_empty());
+    let held =
+        !object.finalizers().is_empty() || (is_namespace(object) && !object.array_at("spec/finalizers").is_empty());
     if object.is_deleting() {
         return mark_again(object, grace.is_some(), requested, seconds, held);
     }
-    if seconds == 0 && !held {
+    if grace.is_none() && !held {
         return Next::Remove;
     }
     let due = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds);
@@ -200,26 +243,27 @@ fn decide(call: &Call<'_>, options: &DeleteOptions, object: &mut Value) -> Next 
     if generation > 0 {
         object.metadata_mut().insert("generation".to_owned(), (generation + 1).into());
     }
-    if object.kind() == "Namespace" {
+    if is_namespace(object) {
         object["status"]["phase"] = "Terminating".into();
+        object.metadata_mut().remove("deletionGracePeriodSeconds");
     }
-    Next::Mark
+    Next::after_mark(object, seconds, held)
 }
 
 /// A second deletion can only shorten the grace period.
 fn mark_again(object: &mut Value, graceful: bool, requested: Option<i64>, seconds: i64, held: bool) -> Next {
     let before = object.i64_at("metadata/deletionGracePeriodSeconds").unwrap_or(0);
     let shorter = if graceful { requested.map(|_| seconds) } else { Some(0) };
-    let left = match shorter {
+    match shorter {
         Some(wanted) if wanted < before => {
             let old: Option<jiff::Timestamp> = object.meta_str("deletionTimestamp").parse().ok();
             let due = old.unwrap_or_else(jiff::Timestamp::now) - jiff::SignedDuration::from_secs(before - wanted);
             stamp(object, due, wanted);
-            wanted
+            Next::after_mark(object, wanted, held)
         }
-        _ => before,
-    };
-    if left == 0 && !held { Next::Remove } else { Next::Mark }
+        _ if before == 0 && !held => Next::Remove,
+        _ => Next::Mark,
+    }
 }
 
 fn stamp(object: &mut Value, due: jiff::Timestamp, seconds: i64) {

@@ -51,7 +51,7 @@ impl Registry {
             set_condition(
                 pod,
                 json!({
-                    "type": "DisruptionTarget", "status": "True",
+                    "type": "DisruptionTarget", "status": "True", "lastProbeTime": null,
                     "reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting",
                 }),
             );

@@ -96,6 +96,33 @@ impl Versions for Plain<'_> {
     }
 }
 
+/// The kind of a body that is not stored, such as a Binding.
+pub(crate) struct Unstored<'a>(pub &'a GroupVersionKind);
+
+impl Unstored<'_> {
+    pub fn api_version(&self) -> String {
+        GroupVersion::new(&*self.0.group, &*self.0.version).to_string()
+    }
+}
+
+impl Versions for Unstored<'_> {
+    fn schema(&self) -> &dyn MergeSchema {
+        &schema::Schema
+    }
+
+    fn root(&self, api_version: &str) -> Option<Option<TypeId>> {
+        (api_version == self.api_version()).then(|| schema::type_of(self.0))
+    }
+
+    fn convert(&self, object: &Value, _: &str) -> Value {
+        object.clone()
+    }
+
+    fn filter(&self) -> Filter {
+        Filter::Without(&[&["status"]])
+    }
+}
+
 /// Makes the server the owner of all fields of an object that it creates for itself.
 pub(crate) fn own_made(resource: &Resource, object: &mut Value) {
     let kind = Plain(resource);
@@ -138,6 +165,17 @@ impl Registry {
         );
         take(object);
         managers.to_json()
+    }
+
+    /// Makes the caller the owner of the fields of a body that is not stored, if admission can see that.
+    pub fn own_unstored(&self, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) {
+        if call.admission.reads_managed_fields() {
+            let (kind, now) = (Unstored(kind), metadata::now());
+            let api_version = &kind.api_version();
+            let writer = Writer { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
+            let managers = managed::track_create(Updater::new(&kind), object, writer);
+            put(object, managers.encode());
+        }
     }
 
     /// Makes the caller the owner of the fields that differ between `old` and `new`, both in the storage version.

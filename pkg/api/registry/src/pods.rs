@@ -70,8 +70,9 @@ fn bind_once(call: &Call<'_>, binding: &Value, current: Option<StoredObject>) ->
             merged.extend(added.iter().map(|(key, value)| (key.clone(), value.clone())));
         }
     }
-    let scheduled = json!({ "type": "PodScheduled", "status": "True", "lastProbeTime": null, "observedGeneration": pod.generation() });
+    let scheduled = json!({ "type": "PodScheduled", "status": "True", "lastProbeTime": null });
     set_condition(&mut pod, scheduled);
+    object_mut(&mut pod["status"]).remove("nominatedNodeName");
     if call.dry_run {
         return Ok(storage::Change::Keep);
     }

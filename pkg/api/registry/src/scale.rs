@@ -3,9 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use apimachinery::labels::LabelSelector;
-use apimachinery::managed::{Entry, FieldSet, Filter, Managers, Path, Versions};
+use apimachinery::managed::{Entry, FieldSet, Managers, Path};
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::patch::{MergeSchema, TypeId};
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use async_trait::async_trait;
 use model::{Found, Scale};
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::call::{AdmissionHook, Call, Operation, Review};
 use crate::errors::check_uid;
+use crate::managed::Unstored;
 use crate::update::Change;
 use crate::{Registry, Written, managed, metadata};
 
@@ -55,7 +55,7 @@ impl Registry {
                 let gvk = kind();
                 let conform = |object: &mut Value| schema::conform(&gvk, object);
                 managed::apply_to(
-                    &ScaleKind,
+                    &Unstored(&gvk),
                     call,
                     managed::Applicable { gvk: &gvk, conform: &conform },
                     Some(&current),
@@ -64,7 +64,7 @@ impl Registry {
             }
         };
         if !matches!(change, Change::Apply(_)) {
-            let list = managed::changed_by(&ScaleKind, call, API_VERSION, &current, &wanted);
+            let list = managed::changed_by(&Unstored(&kind()), call, API_VERSION, &current, &wanted);
             managed::put(&mut wanted, list);
         }
         let owners = owners.in_parent(parent.api_version(), wanted.at("metadata/managedFields"));
@@ -107,27 +107,6 @@ const API_VERSION: &str = "autoscaling/v1";
 
 fn kind() -> GroupVersionKind {
     GroupVersionKind::new("autoscaling", "v1", "Scale")
-}
-
-/// Scale has a single version, and its endpoint resets no fields.
-struct ScaleKind;
-
-impl Versions for ScaleKind {
-    fn schema(&self) -> &dyn MergeSchema {
-        &schema::Schema
-    }
-
-    fn root(&self, api_version: &str) -> Option<Option<TypeId>> {
-        (api_version == API_VERSION).then(|| schema::type_of(&kind()))
-    }
-
-    fn convert(&self, object: &Value, _: &str) -> Value {
-        object.clone()
-    }
-
-    fn filter(&self) -> Filter {
-        Filter::Without(&[&["status"]])
-    }
 }
 
 /// The owners of the parent's replicas.
@@ -176,7 +155,9 @@ impl ScaleOwners {
             if all.0.iter().any(|entry| same(entry, &owner) && !entry.fields.intersection(&self.replicas).is_empty()) {
                 continue;
             }
-            let mut entry = Entry { api_version: api_version.to_owned(), fields: self.replicas.clone(), ..owner };
+            // Kubernetes gives these entries no time.
+            let mut entry =
+                Entry { api_version: api_version.to_owned(), fields: self.replicas.clone(), time: None, ..owner };
             if let Some(other) = all.find(&entry) {
                 entry.fields = entry.fields.union(other.fields.clone());
             }

@@ -28,6 +28,10 @@ fn fields(of: Type) -> Fields {
 }
 
 fn present(of: Type, field: Field) -> Option<Present> {
+    // Go writes every time that it holds by value. This is the one that is usually unset.
+    if (of.short_name(), field.name()) == ("PodCondition", "lastProbeTime") {
+        return Some(Present::Null);
+    }
     if !field.is_always_written() || NEVER_NULL.contains(&(of.short_name(), field.name())) {
         return None;
     }

@@ -23,6 +23,8 @@ const WORKERS: usize = 2;
 pub const ENDED_MAX: usize = 12_500;
 /// How long a node must be gone before its pods count as lost; it may just be registering again.
 const QUARANTINE: Duration = Duration::from_secs(40);
+/// The API server removes an unscheduled pod right after it has marked it, unless the request breaks off.
+const REMOVAL: Duration = Duration::from_secs(1);
 /// With this taint an administrator declares that a node is off, so that none of its pods still run.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
@@ -66,7 +68,9 @@ pub async fn run(context: Context, ended_max: usize) -> Result<(), Error> {
             let Some(pod) = &change.new else { return };
             let node = nodes.get("", &pod.node_name);
             let lost = !pod.node_name.is_empty() && node.is_none();
-            if lost || pod.is_deleting() && node.as_deref().is_none_or(is_out_of_service) {
+            if pod.is_deleting() && pod.node_name.is_empty() && pod.finalizers.is_empty() {
+                queue.add_after(change.key.clone(), REMOVAL);
+            } else if lost || pod.is_deleting() && node.as_deref().is_none_or(is_out_of_service) {
                 queue.add(change.key.clone());
             }
             if pod.is_finished() && ended.count("") > ended_max {

@@ -75,11 +75,17 @@ impl Webhooks {
     async fn view<'o>(&self, hook: &Hook, a: &Attributes<'_>, objects: Objects<'o>) -> ApiResult<Option<View<'o>>> {
         let Some(served) = hook.matcher.find(a, objects, &*self.reader)? else { return Ok(None) };
         let shown = Shown::of(a.versions, objects, &served.kind).await?;
-        let view = View { about: Value::Object(describe(a, &served)), kind: served.kind, shown };
+        let mut view = View { about: Value::Object(describe(a, &served)), kind: served.kind, shown };
         let (objects, request) = (view.shown.objects(), &view.about);
         let subject = Subject { a, objects, request, params: None, authorizer: &*self.authorizer };
         match hook.conditions.hold(subject) {
-            Ok(true) => Ok(Some(view)),
+            Ok(true) => {
+                // Webhooks recognise the deletion of a collection by the missing name.
+                if a.is_of_collection {
+                    apimachinery::meta::object_mut(&mut view.about).remove("name");
+                }
+                Ok(Some(view))
+            }
             Err(why) if !hook.fails_open => Err(a.forbidden(objects.new, why)),
             _ => Ok(None),
         }

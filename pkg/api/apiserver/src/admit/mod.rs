@@ -110,6 +110,7 @@ impl<W: Fn(String) + Send + Sync, O: Fn() -> Value + Send + Sync> Asked<'_, W, O
             // For admission, a Namespace is in the namespace that it defines.
             namespace: if is_namespace { review.name } else { call.namespace },
             name: review.name,
+            is_of_collection: review.deletion.is_some_and(|options| options.is_of_collection),
             user: call.user,
             dry_run: call.dry_run,
             options,

@@ -222,6 +222,7 @@ pub fn delete_of_tree(tree: &Value) -> ApiResult<DeleteOptions> {
         uid: text("preconditions/uid"),
         resource_version: text("preconditions/resourceVersion"),
         only_unreadable: ignores_read_error(tree),
+        is_of_collection: false,
     })
 }
 

@@ -107,9 +107,10 @@ async fn token(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> Ap
     let call = context.call(found, "token")?;
     let spec = apimachinery::meta::object_mut(&mut object["spec"]);
     spec.entry("expirationSeconds").or_insert(auth::token::DEFAULT_EXPIRATION_SECONDS.into());
-    spec.entry("boundObjectRef").or_insert(Value::Null);
     object["status"] = serde_json::json!({ "token": "", "expirationTimestamp": null });
     object.metadata_mut().entry("namespace").or_insert(call.namespace.into());
+    registry.own_unstored(&call, &kind, &mut object);
+    apimachinery::meta::object_mut(&mut object["spec"]).entry("boundObjectRef").or_insert(Value::Null);
     let review = call.review_as(registry::Operation::Create, kind.clone());
     call.admission.mutate(&review, Some(&mut object), None).await?;
     settle_token_owner(&kind, &mut object, &account)?;

@@ -77,10 +77,8 @@ pub async fn pod(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> 
         return Ok(redirect);
     }
     let pod = context.registry().get(found.resource, &context.info.namespace, target.name)?.decode();
-    let address: IpAddr = pod
-        .str_at("status/podIP")
-        .parse()
-        .map_err(|_| ApiError::bad_request("address not allowed: the pod has no IP address"))?;
+    let address: IpAddr =
+        pod.str_at("status/podIP").parse().map_err(|_| ApiError::bad_request("address not allowed"))?;
     let port = if target.port.is_empty() { Some(first_port(&pod, target.https)) } else { target.port.parse().ok() };
     let port = port.ok_or_else(|| ApiError::bad_request(format!("invalid port {:?}", target.port)))?;
     let node = pod.str_at("spec/nodeName");

@@ -211,3 +211,28 @@ async fn the_last_allowed_eviction_updates_the_budgets_condition() {
     let text = api.post(&format!("{pod}/eviction"), &nameless).await.refused(400);
     assert_eq!(text, "name in URL does not match name in Eviction object");
 }
+
+#[tokio::test]
+async fn watchers_see_a_pod_marked_before_it_is_removed() {
+    let api = Api::start().await;
+    let created = api.post(PODS, &pod("p")).await.expect(201);
+    let version = created.resource_version();
+    let mut events = api.watch(&format!("{PODS}?watch=1&resourceVersion={version}")).await;
+    api.delete(&format!("{PODS}/p?dryRun=All")).await.expect(200);
+    // The precondition is that of the client, and the mark must not break it.
+    let options = json!({ "preconditions": { "resourceVersion": version } });
+    assert!(api.send_json("DELETE", &format!("{PODS}/p"), &options).await.expect(200).is_deleting());
+    for expected in ["MODIFIED", "DELETED"] {
+        let event = events.next().await.unwrap();
+        assert!(event["type"] == expected && event["object"].is_deleting(), "{event}");
+    }
+}
+
+#[tokio::test]
+async fn a_binding_ends_the_nomination() {
+    let api = Api::start().await;
+    api.post(PODS, &pod("p")).await.expect(201);
+    api.merge(&format!("{PODS}/p/status"), &json!({ "status": { "nominatedNodeName": "n2" } })).await.expect(200);
+    api.post(&format!("{PODS}/p/binding"), &binding("p", "n1")).await.expect(201);
+    assert_eq!(api.get(&format!("{PODS}/p")).await.expect(200).at("status/nominatedNodeName"), None);
+}

@@ -202,3 +202,16 @@ async fn warnings_are_limited() {
         assert_eq!(warnings.into_inner(), vec![cut; told], "{count} of {length}");
     }
 }
+
+#[tokio::test]
+async fn the_deletion_of_a_collection_has_no_name_except_in_conditions() {
+    let server = Server::new(|_, review| {
+        Ok(answered(review, json!({"uid": review["request"]["uid"], "allowed": true})).to_string().into_bytes())
+    });
+    let conditions = json!({"matchConditions": [{"name": "one", "expression": "request.name == 'm'"}]});
+    let webhooks = webhooks(&server, [configuration("Validating", "c", &[hook("a.b.c", &conditions)])]);
+    let ask = ask(Operation::Delete, "", "configmaps").named("m");
+    let a = Attributes { is_of_collection: true, ..ask.attributes() };
+    webhooks.validate(&a, None, Some(&map())).await.unwrap();
+    assert_eq!(server.asked.lock()[0].1["request"].get("name"), None);
+}
