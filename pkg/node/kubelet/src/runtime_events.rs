@@ -16,30 +16,49 @@ const SETTLE_STEP_MAX: Duration = Duration::from_secs(1);
 const SETTLE_MAX: Duration = Duration::from_secs(120);
 /// The delay before subscribing again after the stream broke.
 const RESUBSCRIBE: Duration = Duration::from_secs(1);
+/// An exit from just before a subscription has no event, and may not be visible yet. So all pods are checked again after
+/// each of these pauses.
+const RECHECKS: [Duration; 3] = [Duration::from_secs(2), Duration::from_secs(8), Duration::from_secs(30)];
 
-/// Follows the runtime's events until shutdown. After each (re)connect all pods are checked once.
+/// Follows the runtime's events until shutdown.
 pub async fn run(kubelet: Arc<Kubelet>) {
     loop {
         match kubelet.runtime.events().await {
-            Ok(mut events) => {
-                kubelet.pleg.report_exit(None);
-                kubelet.notify_all();
-                while let Some(event) = events.next().await {
-                    match event {
-                        Ok(event) => {
-                            let kubelet = kubelet.clone();
-                            tokio::spawn(async move { deliver(&kubelet, &event).await });
-                        }
-                        Err(error) => {
-                            warn_once!((), error, "runtime closed the event stream; subscribing again");
-                            break;
-                        }
-                    }
-                }
-            }
+            Ok(events) => tokio::select! {
+                biased;
+                () = catch_up(&kubelet) => {}
+                () = follow(&kubelet, events) => {}
+            },
             Err(error) => warn_once!((), error, "cannot receive events from the container runtime, retrying"),
         }
         tokio::time::sleep(RESUBSCRIBE).await;
+    }
+}
+
+/// Finds the exits from before a subscription. Never ends.
+async fn catch_up(kubelet: &Kubelet) {
+    let check = || {
+        kubelet.pleg.report_exit(None);
+        kubelet.notify_all();
+    };
+    check();
+    for pause in RECHECKS {
+        tokio::time::sleep(pause).await;
+        check();
+    }
+    std::future::pending().await
+}
+
+/// Ends with the stream.
+async fn follow(kubelet: &Arc<Kubelet>, mut events: cri::EventStream) {
+    while let Some(event) = events.next().await {
+        match event {
+            Ok(event) => {
+                let kubelet = kubelet.clone();
+                tokio::spawn(async move { deliver(&kubelet, &event).await });
+            }
+            Err(error) => return warn_once!((), error, "runtime closed the event stream; subscribing again"),
+        }
     }
 }
 

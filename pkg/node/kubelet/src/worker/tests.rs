@@ -103,6 +103,15 @@ async fn a_pod_runs_and_is_restarted_and_removed() {
 }
 
 #[tokio::test]
+async fn an_exit_from_before_the_subscription_is_found_when_the_runtime_shows_it() {
+    let bench = Bench::new();
+    bench.run("u", json!({"restartPolicy": "Never", "containers": [container("a")]}));
+    bench.until("running", |b| b.phase("u") == "Running").await;
+    bench.fake.note_exit("sandbox-0-a-0", 137);
+    bench.until("failed", |b| b.phase("u") == "Failed").await;
+}
+
+#[tokio::test]
 async fn a_deletion_lets_a_start_finish_and_then_stops_the_container() {
     let bench = Bench::new();
     let held = bench.fake.starts.lock().await;
