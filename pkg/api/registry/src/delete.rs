@@ -161,6 +161,11 @@ fn settled(call: &Call<'_>, options: &DeleteOptions, object: &Value) -> DeleteOp
     DeleteOptions { grace_period_seconds: grace.or(options.grace_period_seconds), uid, ..options.clone() }
 }
 
+/// Whether a finalizer delays the object's removal.
+pub(crate) fn is_held(object: &Value) -> bool {
+    !object.finalizers().is_empty() || (is_namespace(object) && !object.array_at("spec/finalizers").is_empty())
+}
+
 fn is_namespace(object: &Value) -> bool {
     object.kind() == "Namespace" && object.api_version() == "v1"
 }
@@ -229,8 +234,7 @@ fn decide(call: &Call<'_>, options: &DeleteOptions, object: &mut Value) -> Next 
     let requested = options.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
     let grace = call.resource.strategy.grace_period_seconds(object, requested);
     let seconds = grace.unwrap_or(0).max(0);
-    let held =
-        !object.finalizers().is_empty() || (is_namespace(object) && !object.array_at("spec/finalizers").is_empty());
+    let held = is_held(object);
     if object.is_deleting() {
         return mark_again(object, grace.is_some(), requested, seconds, held);
     }

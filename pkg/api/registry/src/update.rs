@@ -330,8 +330,7 @@ fn check_version(call: &Call<'_>, new: &Value, old: &Value) -> ApiResult<()> {
 fn is_finished(object: &Value) -> bool {
     object.is_deleting()
         && object.i64_at("metadata/deletionGracePeriodSeconds").unwrap_or(0) == 0
-        && object.finalizers().is_empty()
-        && (object.kind() != "Namespace" || object.array_at("spec/finalizers").is_empty())
+        && !crate::delete::is_held(object)
 }
 
 fn finish(call: &Call<'_>, mut built: Prepared, attempt: &mut Attempt) -> ApiResult<storage::Change> {
