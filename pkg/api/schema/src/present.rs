@@ -28,7 +28,7 @@ fn fields(of: Type) -> Fields {
 }
 
 fn present(of: Type, field: Field) -> Option<Present> {
-    // Go writes every time that it holds by value. This is the one that is usually unset.
+    // Kubernetes writes this time as null when it is unset, and it usually is.
     if (of.short_name(), field.name()) == ("PodCondition", "lastProbeTime") {
         return Some(Present::Null);
     }

@@ -170,7 +170,7 @@ impl<R: Fn(&str, &str)> Archiver<R> {
         };
         let is_current = |one: &Listed| one.header.cluster == Some(self.cluster()) && one.header.revision >= start;
         if !bases.iter().any(|one| is_current(one) && age(one) < BASE_AGE_MAX) {
-            // Names count seconds, and an upload would replace a base of the same name.
+            // A name has the time in seconds, so a second base in the same second would replace the first.
             if bases.iter().any(|one| age(one).is_zero()) {
                 sleep(Duration::from_secs(1)).await;
             }

@@ -26,7 +26,7 @@ pub use schema::{
 pub const JSON_PATCH_OPERATIONS_MAX: usize = 10_000;
 /// Size limit for everything that a patch copies, in bytes. As upstream, it equals the limit for bodies.
 const JSON_PATCH_COPIED_MAX: usize = 3 * 1024 * 1024;
-/// Limit for the list items that a patch's insertions and removals move aside. Their number is quadratic in its size.
+/// Limit for the list items that a patch's insertions and removals move aside. Without it, the cost is quadratic.
 const JSON_PATCH_SHIFTED_MAX: usize = 20_000_000;
 
 /// The four formats of patches.
