@@ -3,6 +3,8 @@
 //! The server wrote the text, so nothing is validated: a skipped value is only searched for its end. There must be
 //! no white space between tokens. Text that ends early gives `None`.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
 
 /// A position in compact JSON.
@@ -53,8 +55,16 @@ impl<'a> Cursor<'a> {
 
     /// Moves past the name of a field and its colon. The name keeps its escapes.
     pub fn name(&mut self) -> Option<&'a [u8]> {
-        let name = self.skip()?.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+        let name = self.string()?;
         self.take(b':').then_some(name)
+    }
+
+    /// Moves past a string and returns the text between its quotes, with the escapes.
+    pub fn string(&mut self) -> Option<&'a [u8]> {
+        self.take(b'"').then_some(())?;
+        let (start, end) = (self.at, end_of_string(self.text, self.at - 1)?);
+        self.at = end + 1;
+        Some(&self.text[start..end])
     }
 
     /// Moves past a value and returns its text.
@@ -129,12 +139,16 @@ impl<'a> Cursor<'a> {
     /// Moves past the value of the field `name`, and adds it to `fields` if the projection of its object needs it.
     pub fn project_field(&mut self, object: Projection, name: &[u8], fields: &mut Map<String, Value>) -> Option<()> {
         let Some(projection) = object.of_field(name) else { return self.skip().map(drop) };
-        let name = match name.contains(&b'\\') {
-            true => serde_json::from_slice(&[b"\"", name, b"\""].concat()).ok()?,
-            false => String::from_utf8(name.to_vec()).ok()?,
-        };
-        fields.insert(name, self.project(projection)?);
+        fields.insert(unescape(name)?.into_owned(), self.project(projection)?);
         Some(())
+    }
+}
+
+/// The value of a string or a name, given the text between its quotes.
+pub fn unescape(text: &[u8]) -> Option<Cow<'_, str>> {
+    match text.contains(&b'\\') {
+        true => serde_json::from_slice(&[b"\"", text, b"\""].concat()).ok().map(Cow::Owned),
+        false => std::str::from_utf8(text).ok().map(Cow::Borrowed),
     }
 }
 
@@ -204,5 +218,16 @@ mod tests {
             assert_eq!(Cursor::new(&text[..end]).skip(), None, "{end}");
             assert_eq!(Cursor::new(&text[..end]).project(With(&[])), None, "{end}");
         }
+    }
+
+    #[test]
+    fn strings_are_read_with_and_without_escapes() {
+        for value in ["", "plain é", "\"", "ends with \\", "line\nand \u{7}"] {
+            let text = format!("{},1", json!(value));
+            let mut cursor = Cursor::new(text.as_bytes());
+            assert_eq!(cursor.string().and_then(unescape).as_deref(), Some(value));
+            assert_eq!(cursor.rest(), b",1");
+        }
+        assert_eq!(Cursor::new(b"1,\"").string(), None);
     }
 }

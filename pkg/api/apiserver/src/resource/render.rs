@@ -218,7 +218,7 @@ mod tests {
         ]);
         let metadata = json!({
             "creationTimestamp": "2020-01-02T03:04:05Z", "finalizers": ["a", "b"], "generation": 3,
-            "labels": { "x": "é\"" }, "managedFields": owners, "name": "a",
+            "labels": { "x": "é\"", "y\n": "", "z": null }, "managedFields": owners, "name": "a",
             "ownerReferences": [{ "apiVersion": "v1", "controller": true, "kind": "K", "name": "o", "uid": "u" }],
         });
         let object = json!({ "data": { "metadata": "{}" }, "metadata": metadata, "spec": {} });

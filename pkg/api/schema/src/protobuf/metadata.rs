@@ -1,7 +1,7 @@
 //! Converts stored metadata to a message in one pass. The field owners, which are most of it, are JSON in both forms
 //! and are copied.
 
-use apimachinery::compact::{Cursor, Projection};
+use apimachinery::compact::{Cursor, Projection, unescape};
 
 use super::wire::{put_bytes, put_nested};
 use super::write;
@@ -21,11 +21,30 @@ fn field(of: Field, cursor: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
     match (of.base(), of.container(), cursor.rest().first()?) {
         (Base::Struct, Container::One, b'{') => structure(of, number, cursor, out)?,
         (Base::Struct, Container::List, b'[') => cursor.items(|cursor| structure(of, number, cursor, out))?,
+        (Base::String, Container::One, _) => string(number, cursor, out)?,
+        (Base::String, Container::Map, b'{') => cursor.fields(|cursor, key| {
+            let mut written = None;
+            write::entry(number, &unescape(key)?, out, |out| written = string(2, cursor, out));
+            written
+        })?,
+        (Base::Time, Container::One, b'"') => {
+            let text = unescape(cursor.string()?)?;
+            put_nested(out, number, |out| write::instant(&text, out));
+        }
         (Base::Any, Container::One, b'{') => {
             let json = cursor.skip()?;
             put_nested(out, number, |out| put_bytes(out, 1, json));
         }
         _ => write::field(of, number, &cursor.project(Projection::All)?, out),
+    }
+    Some(())
+}
+
+/// A null is left out, as in the message of a tree.
+fn string(number: u8, cursor: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
+    match cursor.rest().first()? {
+        b'"' => put_bytes(out, number, unescape(cursor.string()?)?.as_bytes()),
+        _ => _ = cursor.skip()?,
     }
     Some(())
 }

@@ -75,7 +75,7 @@ pub(super) fn field(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) 
     }
 }
 
-fn entry(number: u8, key: &str, out: &mut Vec<u8>, value: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn entry(number: u8, key: &str, out: &mut Vec<u8>, value: impl FnOnce(&mut Vec<u8>)) {
     put_nested(out, number, |out| {
         put_bytes(out, 1, key.as_bytes());
         value(out);
@@ -115,7 +115,7 @@ fn put(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-fn instant(text: &str, out: &mut Vec<u8>) {
+pub(super) fn instant(text: &str, out: &mut Vec<u8>) {
     let Some(at) = time::parse(text) else { return };
     // Before 1970 the fraction is negative, but never on the wire.
     let nanos = at.as_nanosecond();
