@@ -20,25 +20,25 @@ use self::source::{name_in, open_bucket};
 use crate::commands::admin;
 use crate::commands::restore::{Steps, format_time, restore_archive};
 use crate::flags::joining::AdminOptions;
-use crate::flags::snapshots::{Output, PlaceOptions, SnapshotArguments, SnapshotCommand};
+use crate::flags::snapshots::{Output, SnapshotArguments, SnapshotCommand, SnapshotFolderOptions};
 use crate::system::identity::node_name;
 
 pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
-    let place = SnapshotPlace(arguments.place);
+    let snapshots = ServerSnapshots(arguments.folder);
     match arguments.command {
-        SnapshotCommand::Save { name } => place.save(&name).await,
-        SnapshotCommand::Ls { output, bucket } => place.list(output, open_bucket(&bucket)?).await,
-        SnapshotCommand::Delete { names, bucket } => place.delete(&names, open_bucket(&bucket)?).await,
+        SnapshotCommand::Save { name } => snapshots.save(&name).await,
+        SnapshotCommand::Ls { output, bucket } => snapshots.list(output, open_bucket(&bucket)?).await,
+        SnapshotCommand::Delete { names, bucket } => snapshots.delete(&names, open_bucket(&bucket)?).await,
         SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
-            place.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
+            snapshots.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
         }
         SnapshotCommand::Restore(source) => {
             let steps = Steps::begin();
-            let (path, archive) = source::read(&source, &place.folder()).await?;
-            restore_archive((&path, archive), &place.0.data_dir, steps)
+            let (path, archive) = source::read(&source, &snapshots.folder()).await?;
+            restore_archive((&path, archive), &snapshots.0.data_dir, steps)
         }
         SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
-            let (_, archive) = source::read(&source, &place.folder()).await?;
+            let (_, archive) = source::read(&source, &snapshots.folder()).await?;
             let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
             let export = export::export(&archive.state, keys, namespace.as_deref())?;
             export.notes.iter().for_each(|note| eprintln!("note: {note}"));
@@ -49,9 +49,9 @@ pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
 }
 
 /// Where the snapshots of this machine's server are.
-struct SnapshotPlace(PlaceOptions);
+struct ServerSnapshots(SnapshotFolderOptions);
 
-impl SnapshotPlace {
+impl ServerSnapshots {
     fn folder(&self) -> PathBuf {
         snapshot_folder(&self.0.data_dir, self.0.snapshot_dir.as_deref())
     }

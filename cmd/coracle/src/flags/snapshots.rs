@@ -49,14 +49,14 @@ pub struct ResetOptions {
 #[derive(Clone, Debug, Args)]
 pub struct SnapshotArguments {
     #[command(flatten)]
-    pub place: PlaceOptions,
+    pub folder: SnapshotFolderOptions,
     #[command(subcommand)]
     pub command: SnapshotCommand,
 }
 
 /// Where a server keeps its snapshots.
 #[derive(Clone, Debug, Args)]
-pub struct PlaceOptions {
+pub struct SnapshotFolderOptions {
     /// Configuration file of the server, used to find its folders [default: /etc/coracle/config.yaml if it exists]
     #[arg(long, short = 'c', global = true, value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
     pub config: Option<PathBuf>,

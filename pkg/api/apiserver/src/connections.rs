@@ -6,7 +6,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use component_base::http::{Activity, Answer, Places, Socket};
+use component_base::http::{Activity, Answer, ConnectionSlots, Socket};
 use futures::FutureExt as _;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
@@ -80,7 +80,7 @@ struct Shared {
 
 /// Serves HTTPS on `listener` until shutdown, then waits for open requests.
 pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds, component: Option<Component>) {
-    let places = Places::new(bounds.connections_max);
+    let slots = ConnectionSlots::new(bounds.connections_max);
     let shared = Arc::new(Shared {
         acceptor: TlsAcceptor::from(server.config.tls.clone()),
         http1: http1(&bounds),
@@ -92,10 +92,10 @@ pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds, co
     let connections = TaskTracker::new();
     loop {
         let Some(accepted) = server.shutdown.race(listener.accept()).await else { break };
-        match accepted.map(|(stream, from)| (stream, from, places.take(shared.bounds.stall))) {
-            Ok((stream, from, Some(place))) => {
+        match accepted.map(|(stream, from)| (stream, from, slots.take(shared.bounds.stall))) {
+            Ok((stream, from, Some(slot))) => {
                 let shared = shared.clone();
-                connections.spawn(async move { place.hold(shared.run(stream, from.ip(), &place.activity)).await });
+                connections.spawn(async move { slot.hold(shared.run(stream, from.ip(), &slot.activity)).await });
             }
             // Closed at once: a queue of waiting connections would block everyone else.
             Ok((_, from, None)) => tracing::warn!(%from, "too many connections; refusing another"),

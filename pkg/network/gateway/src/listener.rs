@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
-use component_base::http::{Activity, Answer, Places, Socket};
+use component_base::http::{Activity, Answer, ConnectionSlots, Socket};
 use http::{Request, StatusCode};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -83,14 +83,14 @@ impl Listener {
 
     /// Accepts connections until `stop`. Their doors end them, and open requests go on for a while.
     pub async fn serve(self, proxy: Arc<Proxy>, doors: Arc<ArcSwap<Doors>>, stop: Shutdown) {
-        let places = Places::new(CONNECTIONS_MAX);
+        let slots = ConnectionSlots::new(CONNECTIONS_MAX);
         let server = Arc::new(Server { proxy, doors, http1: http1(), http2: http2() });
         while let Some(accepted) = stop.race(self.0.accept()).await {
-            match accepted.map(|(stream, client)| (stream, client, places.take(STALL_LIMIT))) {
-                Ok((stream, client, Some(place))) => {
+            match accepted.map(|(stream, client)| (stream, client, slots.take(STALL_LIMIT))) {
+                Ok((stream, client, Some(slot))) => {
                     let server = server.clone();
                     stop.spawn(async move {
-                        place.hold(server.run(stream, client, &place.activity)).await;
+                        slot.hold(server.run(stream, client, &slot.activity)).await;
                     });
                 }
                 Ok((_, client, None)) => tracing::warn!(%client, "too many connections; refusing another"),

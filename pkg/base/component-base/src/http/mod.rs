@@ -1,12 +1,12 @@
 //! Rules that all HTTP servers share.
 
 mod activity;
-mod places;
+mod slots;
 
 use http::{Method, Request, Version};
 
 pub use activity::{Activity, Answer, BoxError, Running, Socket};
-pub use places::{Place, Places};
+pub use slots::{ConnectionSlot, ConnectionSlots};
 
 /// Whether the server must leave out the body of its response to a HEAD request. hyper does that only for HTTP/1.
 pub fn needs_empty_body<B>(request: &Request<B>) -> bool {

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use component_base::http::{Activity, Places, Socket};
+use component_base::http::{Activity, ConnectionSlots, Socket};
 use futures::StreamExt as _;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -84,7 +84,7 @@ pub(crate) struct Context {
 
 async fn accept(listener: TcpListener, server: Server, context: Arc<Context>) {
     let acceptor = tokio_rustls::TlsAcceptor::from(server.tls);
-    let places = Places::new(CONNECTIONS_MAX);
+    let slots = ConnectionSlots::new(CONNECTIONS_MAX);
     let shutdown = context.kubelet.shutdown.clone();
     while let Some(accepted) = shutdown.race(listener.accept()).await {
         let Ok((stream, _)) = accepted else {
@@ -92,11 +92,11 @@ async fn accept(listener: TcpListener, server: Server, context: Arc<Context>) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let Some(place) = places.take(STALL) else { continue };
+        let Some(slot) = slots.take(STALL) else { continue };
         let (acceptor, clients, context, stop) =
             (acceptor.clone(), server.clients.clone(), context.clone(), shutdown.clone());
         tokio::spawn(
-            async move { stop.race(place.hold(serve(stream, acceptor, clients, context, &place.activity))).await },
+            async move { stop.race(slot.hold(serve(stream, acceptor, clients, context, &slot.activity))).await },
         );
     }
 }

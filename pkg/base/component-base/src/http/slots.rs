@@ -1,4 +1,4 @@
-//! The limit on the connections of a listener. When it is reached, a new connection takes the place of the one that has
+//! The limit on the connections of a listener. When it is reached, a new connection takes the slot of the one that has
 //! been without a request for the longest time, so that idle clients cannot lock others out.
 
 use std::collections::HashMap;
@@ -14,27 +14,27 @@ use super::Activity;
 /// Finding idle connections looks at all, so this part of them goes at once.
 const EVICTED_SHARE: usize = 20;
 
-pub struct Places {
+pub struct ConnectionSlots {
     limit: usize,
     next: AtomicU64,
     taken: Mutex<HashMap<u64, (Arc<Activity>, CancellationToken)>>,
 }
 
-/// The place of one connection. It is free again when this is dropped.
-pub struct Place {
-    places: Arc<Places>,
+/// The slot of one connection. It is free again when this is dropped.
+pub struct ConnectionSlot {
+    slots: Arc<ConnectionSlots>,
     number: u64,
     pub activity: Arc<Activity>,
     evicted: CancellationToken,
 }
 
-impl Places {
+impl ConnectionSlots {
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { limit, next: AtomicU64::new(0), taken: Mutex::default() })
     }
 
     /// `None` if every connection has a running request. `stall` is how long its client may stop reading.
-    pub fn take(self: &Arc<Self>, stall: Duration) -> Option<Place> {
+    pub fn take(self: &Arc<Self>, stall: Duration) -> Option<ConnectionSlot> {
         let mut taken = self.taken.lock();
         if taken.len() >= self.limit {
             let mut idle: Vec<_> =
@@ -49,20 +49,20 @@ impl Places {
         let (number, activity, evicted) =
             (self.next.fetch_add(1, Ordering::Relaxed), Activity::new(stall), CancellationToken::new());
         taken.insert(number, (activity.clone(), evicted.clone()));
-        Some(Place { places: self.clone(), number, activity, evicted })
+        Some(ConnectionSlot { slots: self.clone(), number, activity, evicted })
     }
 }
 
-impl Place {
-    /// Runs the work of the connection, until another one takes the place.
+impl ConnectionSlot {
+    /// Runs the work of the connection, until another one takes the slot.
     pub async fn hold(&self, work: impl Future<Output = ()>) {
         self.evicted.run_until_cancelled(work).await;
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.places.taken.lock().remove(&self.number);
+        self.slots.taken.lock().remove(&self.number);
     }
 }
 
@@ -72,12 +72,12 @@ mod tests {
 
     #[test]
     fn an_idle_connection_gives_way_and_a_busy_one_does_not() {
-        let places = Places::new(2);
-        let take = || places.take(Duration::MAX);
+        let slots = ConnectionSlots::new(2);
+        let take = || slots.take(Duration::MAX);
         let (busy, idle) = (take().unwrap(), take().unwrap());
         let _request = busy.activity.begin();
         let new = take().unwrap();
-        assert_eq!([&busy, &idle].map(|place| place.evicted.is_cancelled()), [false, true]);
+        assert_eq!([&busy, &idle].map(|slot| slot.evicted.is_cancelled()), [false, true]);
         let _other = new.activity.begin();
         assert!(take().is_none());
         drop(new);
