@@ -1,11 +1,13 @@
 //! The machine that a cluster under test sees: its own namespaces and a neighbour to talk to.
 
+use std::fs;
 use std::io::{self, Read as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, ExitStatus, Stdio};
 
 use anyhow::{Context as _, bail};
+use rustix::mount::{mount_bind_recursive, mount_move};
 
 use crate::families::Families;
 
@@ -101,10 +103,10 @@ pub fn end_with_parent() {
     });
 }
 
-/// Sets up the namespaces like a machine: loopback, an uplink, an empty `/run`, and a neighbour outside.
+/// Sets up the namespaces like a machine: loopback, an uplink, no files of other nodes, and a neighbour outside.
 pub fn prepare() -> anyhow::Result<()> {
+    hide_other_nodes()?;
     for line in [
-        "mount -t tmpfs tmpfs /run".to_owned(),
         "ip link set lo up".to_owned(),
         "ip netns add outside".to_owned(),
         "ip link add eth0 type veth peer name eth0 netns outside".to_owned(),
@@ -122,6 +124,34 @@ pub fn prepare() -> anyhow::Result<()> {
         shell(&format!("ip route add default via {outside}"))?;
     }
     Ok(())
+}
+
+/// Hides the paths that a node uses outside its data folder. The cluster of `hack/up` or an earlier run may own them, and
+/// CSI drivers would then register with the wrong kubelet.
+pub fn hide_other_nodes() -> anyhow::Result<()> {
+    shell("mount -t tmpfs tmpfs /run")?;
+    for (folder, hidden) in [("/var/lib", ["kubelet", "cni"]), ("/var/log", ["pods", "containers"])] {
+        hide(Path::new(folder), &hidden).with_context(|| format!("hiding {hidden:?} in {folder}"))?;
+    }
+    Ok(())
+}
+
+/// Covers `folder` with a file system in memory, which shows all its folders except the `hidden` ones. The checkout may be
+/// in one of them.
+fn hide(folder: &Path, hidden: &[&str]) -> anyhow::Result<()> {
+    const COVER: &str = "/run/cover";
+    fs::create_dir(COVER)?;
+    shell(&format!("mount -t tmpfs -o mode=755 cover {COVER}"))?;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.path().is_dir() && !hidden.iter().any(|name| entry.file_name() == *name) {
+            let shown = Path::new(COVER).join(entry.file_name());
+            fs::create_dir(&shown)?;
+            mount_bind_recursive(entry.path(), shown)?;
+        }
+    }
+    mount_move(COVER, folder)?;
+    Ok(fs::remove_dir(COVER)?)
 }
 
 /// An option of `ip addr add`: IPv6 addresses can be used at once, without a search for duplicates.

@@ -91,8 +91,8 @@ pub struct Host {
 pub fn prepare() -> anyhow::Result<()> {
     let _ = fs::remove_dir_all(host::work_dir());
     groups::remove_stale();
+    host::hide_other_nodes()?;
     for line in [
-        "mount -t tmpfs tmpfs /run".to_owned(),
         "ip link set lo up".to_owned(),
         // Without an address of its own, a bridge changes it when a host leaves.
         format!("ip link add {SWITCH} address 02:00:00:00:08:01 type bridge"),
