@@ -1,6 +1,6 @@
 //! From objects in the API to served requests.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use client::Informers;
 use component_base::Shutdown;
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::api::Api;
+use super::closed_port;
 use super::servers::{Wire, fetch, get, serve_echo};
 use crate::backend::Protocol;
 use crate::sync::IngressPorts;
@@ -48,16 +49,12 @@ async fn wait_for(gateway: SocketAddr, status: StatusCode, server: &str) {
     .await;
 }
 
-/// An address of loopback that is free.
-fn free_address() -> SocketAddr {
-    std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap()
-}
-
 #[tokio::test]
 async fn an_ingress_leads_to_the_endpoints_of_its_service() {
-    let (api, shutdown, http) = (Api::new(), Shutdown::new(), free_address());
+    let (api, shutdown) = (Api::new(), Shutdown::new());
+    let ((_http, http), (_https, https)) = (closed_port(), closed_port());
     let informers = Informers::new(api.client(), shutdown.clone());
-    let ports = IngressPorts { http: http.port(), https: free_address().port() };
+    let ports = IngressPorts { http: http.port(), https: https.port() };
     let running = shutdown.spawn(crate::serve(super::config(informers, false), ports, shutdown.clone()));
     let class = api.written(&format!("POST {CLASSES}")).await;
     assert_eq!(class["spec"]["controller"], "coracle.dev/ingress");

@@ -42,9 +42,11 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
     }
 }
 
-/// An address of loopback that refuses connections as long as the socket exists.
+/// An address of loopback that refuses connections until the gateway listens there. While the socket exists, the kernel
+/// does not offer its port to other tests.
 fn closed_port() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let address = socket.local_addr().unwrap();
     (socket, address)

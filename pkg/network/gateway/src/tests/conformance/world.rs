@@ -13,11 +13,12 @@ use http::{Request, Response};
 use parking_lot::Mutex;
 use pki::{Authority, Sans};
 use serde_json::{Value, json};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::backend::Protocol;
 use crate::sync::IngressPorts;
 use crate::tests::api::Api;
+use crate::tests::closed_port;
 use crate::tests::servers::{self, Wire, empty, received, send_whole, serve_echo};
 
 const GROUP: &str = "/apis/gateway.networking.k8s.io/v1";
@@ -51,7 +52,7 @@ pub struct World {
     api: Api,
     shutdown: Shutdown,
     /// The real ports for those in the objects, which other programs may use.
-    ports: Mutex<BTreeMap<u16, u16>>,
+    ports: Mutex<BTreeMap<u16, (TcpSocket, SocketAddr)>>,
     servers: BTreeMap<&'static str, SocketAddr>,
     _slow: TcpListener,
 }
@@ -73,8 +74,7 @@ impl World {
         ] {
             servers.insert(name, serve_echo(name, protocol).await);
         }
-        let ports = Mutex::new(BTreeMap::from([(TAKEN, servers["slow"].port())]));
-        let world = Self { api, shutdown, ports, servers, _slow: slow };
+        let world = Self { api, shutdown, ports: Mutex::default(), servers, _slow: slow };
         world.create_base();
         let informers = Informers::new(world.api.client(), world.shutdown.clone());
         let config = crate::tests::config(informers, has_pool);
@@ -135,8 +135,10 @@ impl World {
     }
 
     fn port(&self, named: u16) -> u16 {
-        let free = || std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
-        *self.ports.lock().entry(named).or_insert_with(free)
+        match named {
+            TAKEN => self.servers["slow"].port(),
+            _ => self.ports.lock().entry(named).or_insert_with(closed_port).1.port(),
+        }
     }
 
     /// Creates or replaces objects. `SERVER one` stands for the port of the endpoint of that Service, and `LISTENER 81` for
