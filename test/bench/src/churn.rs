@@ -11,7 +11,7 @@ use kube::api::{Api, DeleteParams, ListParams};
 use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::node::{proc_field, rss_mb};
+use crate::node::{anonymous_mb, rss_mb};
 use crate::report::Report;
 
 /// The store keeps its history for nine minutes, so memory is compared from a little later on.
@@ -94,7 +94,7 @@ async fn delete_oldest(pods: &Api<Pod>) -> anyhow::Result<bool> {
 }
 
 async fn sample(cluster: &Cluster, client: &kube::Client, replaced: u32) -> anyhow::Result<Sample> {
-    let (resident, anonymous) = (rss_mb(cluster.pid())?, proc_field(cluster.pid(), "status", "RssAnon:")? / 1000.0);
+    let (resident, anonymous) = (rss_mb(cluster.pid())?, anonymous_mb(cluster.pid())?);
     // A whole list would itself cost the server memory.
     let first = Api::<Event>::all(client.clone()).list(&ListParams::default().limit(1)).await?;
     let events = first.metadata.remaining_item_count.unwrap_or(0) + i64::from(!first.items.is_empty());

@@ -24,6 +24,7 @@ pub fn all(report: &mut Report) -> anyhow::Result<()> {
     start(&mut cluster, report)?;
     pod_start(&cluster, report)?;
     idle(&cluster, report)?;
+    with_pods(&cluster, report)?;
     cluster.stop();
     Ok(())
 }
@@ -139,17 +140,33 @@ fn idle(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
     let cpu = (cpu_ticks(pid)? - cpu) / 100.0 / seconds * 100.0;
     let written = (written_bytes(pid)? - written) / 1024.0 / seconds;
     report.add("idle memory (RSS), everything in one process", SERVER, rss_mb(pid)?, "MB", "");
-    report.add("idle memory, its anonymous part", SERVER, proc_field(pid, "status", "RssAnon:")? / 1000.0, "MB", "");
-    for (what, program) in [("containerd (RSS)", "containerd"), ("containerd's shims (RSS)", "containerd-shim")] {
-        let found = beside(pid, program)?;
-        let memory = found.iter().map(|pid| rss_mb(*pid)).sum::<anyhow::Result<f64>>()?;
-        // The sum of no numbers is -0.
-        report.add(what, SERVER, memory.abs(), "MB", format!("({} processes)", found.len()));
-    }
+    report.add("idle memory, its anonymous part", SERVER, anonymous_mb(pid)?, "MB", "");
+    report.add("containerd (RSS)", SERVER, sum(&beside(pid, "containerd")?, rss_mb)?, "MB", "");
     report.add("idle CPU", SERVER, cpu, "% of a core", "");
     report.add("idle disk writes", SERVER, written, "KiB/s", "");
     report.add("idle: wake-ups", SERVER, woken as f64 / seconds, "/s", "");
     Ok(())
+}
+
+/// Measures the memory of a node with ten pods, each of which has a shim.
+fn with_pods(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
+    cluster.kubectl.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=10")?;
+    cluster.kubectl.run("rollout status deployment/web --timeout=60s")?;
+    std::thread::sleep(IDLE);
+    let pid = cluster.pid();
+    for (what, processes) in [
+        ("ten pods: Coracle (RSS)", vec![pid]),
+        ("ten pods: containerd (RSS)", beside(pid, "containerd")?),
+        ("ten pods: containerd's shims (RSS)", beside(pid, "containerd-shim")?),
+    ] {
+        let note = format!("({:.0} MB anonymous)", sum(&processes, anonymous_mb)?);
+        report.add(what, SERVER, sum(&processes, rss_mb)?, "MB", note);
+    }
+    cluster.kubectl.run("delete deployment web --cascade=foreground").map(drop)
+}
+
+fn sum(processes: &[u32], read: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+    processes.iter().copied().map(read).sum()
 }
 
 /// The processes of a program in the same network namespace as `pid`.
@@ -170,6 +187,11 @@ pub fn proc_field(pid: u32, file: &str, key: &str) -> anyhow::Result<f64> {
 /// Returns the resident memory of a process.
 pub fn rss_mb(pid: u32) -> anyhow::Result<f64> {
     Ok(proc_field(pid, "status", "VmRSS:")? / 1000.0)
+}
+
+/// Returns the part of the resident memory that no file backs.
+pub fn anonymous_mb(pid: u32) -> anyhow::Result<f64> {
+    Ok(proc_field(pid, "status", "RssAnon:")? / 1000.0)
 }
 
 /// Counts how often a process becomes active after a pause of at least [`PAUSE`].
