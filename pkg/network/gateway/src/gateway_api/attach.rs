@@ -55,7 +55,8 @@ pub struct Attachments {
 
 impl Attachments {
     /// Attaches a route, which is the one at `index`, to the listeners that its parents name. Older routes come first.
-    /// `unsupported` is what prevents it from being served at all.
+    /// An `unsupported` route is not accepted, but still gets its requests and fails them. Otherwise a less precise route
+    /// would serve them without the filter, which may be a protection.
     pub fn attach<'a>(
         &mut self,
         index: usize,
@@ -71,16 +72,16 @@ impl Attachments {
             let key = reference.gateway(route);
             let Some(own) = gateways.get_mut(&key).filter(|_| named == (GROUP, "Gateway")) else { continue };
             let found = self.find(&key, own, reference, (kind, route), labels);
-            let fault = match found.and_then(|found| unsupported.cloned().map_or(Ok(found), Err)) {
+            let fault = match found {
                 Err(fault) => Some(fault),
                 Ok(found) => {
                     for place in found {
-                        if attached.insert((key.clone(), place)) {
+                        if unsupported.is_none() && attached.insert((key.clone(), place)) {
                             own.listeners[place].attached += 1;
+                            let claimant = (key.clone(), own.listeners[place].spec.name.clone(), kind);
+                            self.hosts.entry(claimant).or_default().push(route.spec.hostnames.clone());
                         }
                         let listener = &own.listeners[place];
-                        let hosts = self.hosts.entry((key.clone(), listener.spec.name.clone(), kind)).or_default();
-                        hosts.push(route.spec.hostnames.clone());
                         if own.fault.is_none() && listener.is_ready() {
                             for site in own.sites(listener) {
                                 let shared = (site, listener.spec.hostname.to_ascii_lowercase());
@@ -88,7 +89,7 @@ impl Attachments {
                             }
                         }
                     }
-                    None
+                    unsupported.cloned()
                 }
             };
             parents.push(Parent { reference, fault });

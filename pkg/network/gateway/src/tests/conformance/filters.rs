@@ -290,9 +290,26 @@ pub const CASES: &[Case] = &[
             expected: "
                 HTTPRoute all Accepted=False/UnsupportedValue
                 HTTPRoute some Accepted=True PartiallyInvalid=True/UnsupportedValue
-                GET all.example/ => 404
+                GET all.example/ => 500
                 GET some.example/bad => 500
                 GET some.example/good => one",
+        }],
+    },
+    Case {
+        name: "another route does not bypass an unsupported filter",
+        steps: &[Step {
+            objects: "
+                {kind: HTTPRoute, metadata: {name: public}, spec: {rules: [{backendRefs: [{name: one, port: 80}]}]}}
+                ---
+                kind: HTTPRoute
+                metadata: {name: admin}
+                spec:
+                  rules: [{matches: [{path: {value: /admin}}], filters: [{type: ExternalAuth}], backendRefs: [{name: one, port: 80}]}]",
+            expected: "
+                HTTPRoute admin Accepted=False/UnsupportedValue
+                Gateway gw listener http attached=1
+                GET / => one
+                GET /admin => 500",
         }],
     },
 ];
