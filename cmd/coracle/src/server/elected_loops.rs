@@ -92,8 +92,8 @@ pub fn is_disabled(options: &ServerOptions, part: &str) -> bool {
 fn load_balancer(options: &ServerOptions) -> Option<LoadBalancerSettings> {
     let api = &options.api;
     let for_metrics = [api.scheduler_port, api.controller_manager_port].into_iter().filter(|port| *port != 0);
-    let tcp =
-        [api.https_listen_port, options.member.peer_port, options.node.kubelet_port].into_iter().chain(for_metrics);
+    let tcp = [api.https_listen_port, options.member.peer_port, options.node.kubelet_port, proxy::HEALTH_PORT];
+    let tcp = tcp.into_iter().chain(for_metrics);
     let ports = tcp.map(|port| HostPort::new(port, "TCP")).chain([HostPort::new(overlay::PORT, "UDP")]);
     let ingress_class = (!is_disabled(options, "ingress")).then_some("coracle");
     (!is_disabled(options, "servicelb")).then(|| LoadBalancerSettings {

@@ -15,7 +15,8 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::types::Node;
 
-const HEALTH_PORT: u16 = 10256;
+/// Outside load balancers check the node at this port.
+pub const HEALTH_PORT: u16 = 10256;
 const MODE_PORT: u16 = 10249;
 const RETRY_MAX: Duration = Duration::from_secs(60);
 const OK: &str = "200 OK";

@@ -31,6 +31,7 @@ use ipnet::IpNet;
 use reachability::Peers;
 use tokio::sync::watch;
 
+pub use health::HEALTH_PORT;
 pub use nft::Error;
 
 /// The Node condition that is `True` while the proxy cannot apply its rules.

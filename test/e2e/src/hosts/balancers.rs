@@ -39,7 +39,9 @@ pub fn serve() -> anyhow::Result<()> {
         })?;
         step("ports of the cluster are refused", || {
             expose(&k, "api", 6443)?;
-            complaint(&k, "api", "port 6443/TCP of the nodes is used by the cluster itself")
+            complaint(&k, "api", "port 6443/TCP of the nodes is used by the cluster itself")?;
+            expose(&k, "health", 10256)?;
+            complaint(&k, "health", "port 10256/TCP of the nodes is used by the cluster itself")
         })?;
         step("another type gives the port away", || {
             k.run("patch service web --type=merge -p '{\"spec\":{\"type\":\"ClusterIP\"}}'")?;
