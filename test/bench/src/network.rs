@@ -201,9 +201,10 @@ impl Bench {
         self.create(slices, &slice).await?;
         let address = format!("{}:80", created["spec"]["clusterIP"].as_str().context("a ClusterIP")?);
         let address: SocketAddr = address.parse()?;
+        until_port(address, PORTS[0]).await?;
+        // Only now, because the server closes idle connections.
         let mut connection = self.target.connect().await?;
         let mut samples = Vec::new();
-        until_port(address, PORTS[0]).await?;
         for port in PORTS.iter().rev().cycle().take(REPEATS) {
             let patch = json!({"ports": [{"port": port, "protocol": "TCP"}]}).to_string();
             let begun = Instant::now();
