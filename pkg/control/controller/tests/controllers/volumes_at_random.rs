@@ -243,12 +243,19 @@ fn does(volume: &Value, claim: &Value) -> bool {
     is_large && volume["metadata"]["deletionTimestamp"].is_null() && (is_kept || is_free)
 }
 
+/// Whether the user, not a controller, made this claim or volume name its partner.
+fn is_bound_by_user(object: &Value) -> bool {
+    object["metadata"]["annotations"]["pv.kubernetes.io/bound-by-controller"].is_null()
+}
+
 fn judge_claim(claim: &Value, volumes: &[Value]) -> Option<String> {
     let (name, asked) = (text(&claim["metadata"]["name"]), &claim["spec"]["volumeName"]);
     let volume = named(volumes, asked);
     let is_ours = volume.is_some_and(|volume| volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"]);
     match text(&claim["status"]["phase"]) {
         "Bound" if !is_ours => Some(format!("{name} is bound to {asked}, which is another's")),
+        // Kubernetes does not compare the sizes of a claim and a volume that name each other.
+        "Bound" if is_bound_by_user(claim) && volume.is_some_and(is_bound_by_user) => None,
         "Bound"
             if !volume
                 .is_some_and(|volume| does(volume, claim) || !volume["metadata"]["deletionTimestamp"].is_null()) =>
