@@ -6,9 +6,9 @@ use std::num::NonZero;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 
-use super::scenarios::{ALL, FLEET, Scenario};
+use super::scenarios::{CORE, FLEET, LONG, Scenario};
 use crate::{Report, host};
 
 /// Variable with the scenario that a process runs.
@@ -16,20 +16,30 @@ const ONLY: &str = "CORACLE_E2E_SCENARIO";
 /// Number of concurrent scenarios by default.
 const LANES: NonZero<usize> = NonZero::new(3).unwrap();
 
-/// Runs the scenarios whose names contain a filter, and returns the number of failures. `--lanes N` at the start of
-/// `words` sets how many run at once.
-pub fn run(words: &[String]) -> anyhow::Result<usize> {
-    let (lanes, filters): (NonZero<usize>, _) = match words {
-        [flag, count, filters @ ..] if flag == "--lanes" => {
-            (count.parse().context("--lanes takes a number from 1 on")?, filters)
+/// Returns the number of lanes and the scenarios for the arguments `[--lanes N] [--core | --long] [FILTER…]`.
+fn choose(words: &[String]) -> anyhow::Result<(NonZero<usize>, Vec<&'static str>)> {
+    let (mut lanes, mut suite, mut filters) = (LANES, [LONG, CORE].concat(), Vec::new());
+    let mut words = words.iter().map(String::as_str);
+    while let Some(word) = words.next() {
+        match word {
+            "--lanes" => lanes = words.next().unwrap_or("").parse().context("--lanes takes a number from 1 on")?,
+            "--core" => suite = CORE.to_vec(),
+            "--long" => suite = LONG.to_vec(),
+            _ if word.starts_with('-') => bail!("unknown option {word}; see test/cluster/run --help"),
+            _ => filters.push(word),
         }
-        filters => (LANES, filters),
-    };
-    let mut chosen: Vec<&'static str> = ALL.iter().map(|(name, _)| *name).collect();
+    }
+    let mut chosen: Vec<&'static str> = suite.iter().map(|(name, _)| *name).collect();
     chosen.retain(|name| filters.is_empty() || filters.iter().any(|filter| name.contains(filter)));
     let is_named = |name: &&str| filters.iter().any(|filter| filter.starts_with("fleet_") && name.starts_with(filter));
     chosen.extend(FLEET.iter().map(|(name, _)| *name).filter(is_named));
     ensure!(!chosen.is_empty(), "no scenario of several hosts is named like {filters:?}");
+    Ok((lanes, chosen))
+}
+
+/// Runs the scenarios that the arguments select, and returns the number of failures.
+pub fn run(words: &[String]) -> anyhow::Result<usize> {
+    let (lanes, chosen) = choose(words)?;
     let (left, report) = (Mutex::new(chosen.into_iter()), Mutex::new(Report::default()));
     std::thread::scope(|scope| {
         for lane in 0..lanes.get() {
@@ -68,5 +78,5 @@ fn run_apart(name: &str, lane: usize) -> anyhow::Result<()> {
 /// Returns the scenario that this process runs, if any.
 pub fn only() -> Option<(&'static str, Scenario)> {
     let name = std::env::var(ONLY).ok()?;
-    ALL.iter().chain(FLEET).find(|(known, _)| *known == name).copied()
+    CORE.iter().chain(LONG).chain(FLEET).find(|(known, _)| *known == name).copied()
 }

@@ -12,42 +12,48 @@ use crate::kubectl::{Kubectl, eventually};
 
 pub type Scenario = fn() -> anyhow::Result<()>;
 
-/// The longest scenario comes first, so that all lanes finish at about the same time.
-pub const ALL: &[(&str, Scenario)] = &[
-    ("no_request_stops_a_server", super::growth::is_contained),
+/// Every `hack/test` runs these: the main paths of a cluster, and all scenarios that guard data or permissions.
+///
+/// In each list the longest scenarios come first, so that all lanes finish at about the same time.
+pub const CORE: &[(&str, Scenario)] = &[
     ("network_policies_are_enforced", policies::enforced),
-    ("work_moves_off_nodes", work::moves),
+    ("the_manual_is_followed", manual::followed),
+    ("three_servers_and_two_agents", together::three_servers_two_agents),
+    ("virtual_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server),
     ("replacing_keys_loses_nothing", super::keys::replaced),
-    ("images_stay_available_and_private", super::images::stay_available),
-    ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),
+    ("a_damaged_store_heals", super::store_faults::heal),
     ("an_agent_that_was_away_heals", healing::an_agent_returns),
+    ("a_server_loses_its_power", losses::a_server),
+    ("bad_joins_are_refused_and_tokens_live_and_end", joining::refusals_and_tokens),
+    ("both_address_families_reach_everything", together::dual_stack),
+    ("a_cluster_is_reset", backup::reset),
+    ("a_snapshot_is_restored_anywhere", backup::restored),
+    ("pods_outlive_restarts", life::restarts),
+    ("images_stay_available_and_private", super::images::stay_available),
+    ("a_server_that_is_cut_off_is_reset", backup::reset_apart),
+    ("servers_leave_and_come_back", joining::servers_leave_and_come_back),
+    ("three_servers_compare_their_stores", store::compared),
+];
+
+/// `hack/test --long` runs these: huge requests, installation, other networks and topologies, and more outages.
+pub const LONG: &[(&str, Scenario)] = &[
+    ("no_request_stops_a_server", super::growth::is_contained),
+    ("installed_killed_and_uninstalled", installing::installed_and_removed),
+    ("work_moves_off_nodes", work::moves),
+    ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
+    ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),
     ("a_thawed_server_blames_nobody", healing::a_server_thaws),
     ("hosts_do_not_disturb_each_other", apart),
-    ("bad_joins_are_refused_and_tokens_live_and_end", joining::refusals_and_tokens),
-    ("the_manual_is_followed", manual::followed),
-    ("installed_killed_and_uninstalled", installing::installed_and_removed),
     ("nodes_keep_serving", super::serving::goes_on),
     ("nodes_are_load_balancers", balancers::serve),
-    ("virtual_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server),
-    ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
-    ("servers_leave_and_come_back", joining::servers_leave_and_come_back),
     ("servers_without_nodes_reach_pods", joining::servers_without_nodes),
     ("one_server_and_two_agents", together::one_server_two_agents),
     ("host_gateway_routes_between_nodes", together::one_server_two_agents_by_host_gateway),
     ("ipv6_reaches_everything", together::ipv6_only),
     ("ipv6_is_routed_by_hosts", together::ipv6_only_by_host_gateway),
-    ("both_address_families_reach_everything", together::dual_stack),
-    ("three_servers_and_two_agents", together::three_servers_two_agents),
-    ("a_server_loses_its_power", losses::a_server),
     ("an_agent_goes_on_without_servers", losses::every_server),
-    ("a_snapshot_is_restored_anywhere", backup::restored),
-    ("a_cluster_is_reset", backup::reset),
-    ("a_server_that_is_cut_off_is_reset", backup::reset_apart),
     ("a_store_is_shown_limited_and_read", store::shown_limited_and_read),
-    ("three_servers_compare_their_stores", store::compared),
-    ("a_damaged_store_heals", super::store_faults::heal),
     ("an_agent_starts_without_servers", life::an_agent_starts_alone),
-    ("pods_outlive_restarts", life::restarts),
     ("pods_end_in_order_with_the_machine", life::the_machine_goes_down),
     ("five_servers_lose_two", super::topologies::five),
     ("a_small_server_gives_a_majority", super::topologies::store_only),
