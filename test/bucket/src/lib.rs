@@ -1,0 +1,102 @@
+//! A pretend S3 server with one bucket in memory, for tests that damage objects or take the bucket away.
+//!
+//! It checks no signature and has no multipart uploads; `hack/test --fleet` uses a real server. Start reading at
+//! [`Server`].
+
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
+
+/// The name of the bucket.
+pub const NAME: &str = "backups";
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Object {
+    pub bytes: Bytes,
+    pub modified: Timestamp,
+}
+
+impl Object {
+    pub fn new(bytes: impl Into<Bytes>) -> Self {
+        Self { bytes: bytes.into(), modified: Timestamp::now() }
+    }
+}
+
+/// The contents and the faults of the bucket. A test changes them directly.
+#[derive(Default)]
+pub struct State {
+    /// By key, such as `folder/NAME.age`.
+    pub objects: BTreeMap<String, Object>,
+    /// The server closes each connection without an answer.
+    pub is_down: bool,
+    /// Keys that are listed but cannot be read, like those in cold storage.
+    pub unreadable: BTreeSet<String>,
+    /// Uploads need a checksum, as under Object Lock.
+    pub requires_checksums: bool,
+    pub refuses_deletions: bool,
+    /// The method and key of each request that got an answer. A list has an empty key.
+    pub requests: Vec<(http::Method, String)>,
+}
+
+/// Serves in a thread of its own until it is dropped.
+pub struct Server {
+    pub address: SocketAddr,
+    state: Arc<Mutex<State>>,
+    _stop: oneshot::Sender<()>,
+}
+
+impl Server {
+    /// Listens on a free port of this address.
+    pub fn start(ip: IpAddr) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+        let listener = std::net::TcpListener::bind((ip, 0))?;
+        listener.set_nonblocking(true)?;
+        let (stop, stopped) = oneshot::channel();
+        let server = Self { address: listener.local_addr()?, state: Arc::default(), _stop: stop };
+        let state = server.state.clone();
+        std::thread::spawn(move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    Err(error) = serve(listener, state) => eprintln!("the pretend bucket has stopped: {error}"),
+                    _ = stopped => {}
+                }
+            });
+        });
+        Ok(server)
+    }
+
+    /// Requests wait while the guard lives.
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// The lines of `config.yaml` for a folder of this bucket.
+    pub fn settings(&self, folder: &str) -> String {
+        format!(
+            "etcd-s3: true\netcd-s3-endpoint: '{}'\netcd-s3-insecure: true\netcd-s3-bucket: {NAME}\n\
+             etcd-s3-folder: {folder}\netcd-s3-access-key: test\netcd-s3-secret-key: a-secret-key-of-the-test\n",
+            self.address
+        )
+    }
+}
+
+async fn serve(listener: std::net::TcpListener, state: Arc<Mutex<State>>) -> io::Result<()> {
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    loop {
+        let (stream, _) = listener.accept().await?;
+        let state = state.clone();
+        let service = service_fn(move |request| requests::answer(state.clone(), request));
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+    }
+}

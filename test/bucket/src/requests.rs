@@ -1,0 +1,111 @@
+//! S3's requests to list, read, write and delete objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+
+use crate::{NAME, Object, State};
+
+type Answer = http::Result<Response<Full<Bytes>>>;
+
+/// An error closes the connection.
+pub async fn answer(
+    state: Arc<Mutex<State>>,
+    request: Request<Incoming>,
+) -> Result<Response<Full<Bytes>>, Box<dyn std::error::Error + Send + Sync>> {
+    let (head, body) = request.into_parts();
+    let body = body.collect().await?.to_bytes();
+    let mut state = state.lock();
+    if state.is_down {
+        return Err("the bucket is down".into());
+    }
+    let Some(key) = key(&head) else { return Ok(refusal(StatusCode::NOT_FOUND, "NoSuchBucket")?) };
+    state.requests.push((head.method.clone(), key.clone()));
+    let answer = match head.method {
+        Method::GET if key.is_empty() => list(&state, head.uri.query().unwrap_or_default()),
+        Method::GET | Method::HEAD => get(&state, &key),
+        Method::PUT => put(&mut state, key, &head, body),
+        Method::DELETE if state.refuses_deletions => refusal(StatusCode::FORBIDDEN, "AccessDenied"),
+        Method::DELETE => {
+            state.objects.remove(&key);
+            Response::builder().status(StatusCode::NO_CONTENT).body(Full::default())
+        }
+        _ => refusal(StatusCode::NOT_IMPLEMENTED, "NotImplemented"),
+    };
+    Ok(answer?)
+}
+
+/// `None` if neither the host nor the path names the bucket.
+fn key(head: &Parts) -> Option<String> {
+    let path = percent_encoding::percent_decode_str(head.uri.path().strip_prefix('/')?).decode_utf8().ok()?;
+    if head.headers.get(header::HOST)?.to_str().ok()?.starts_with(&format!("{NAME}.")) {
+        return Some(path.into_owned());
+    }
+    let (bucket, key) = path.split_once('/').unwrap_or((&path, ""));
+    (bucket == NAME).then(|| key.to_owned())
+}
+
+fn refusal(status: StatusCode, code: &str) -> Answer {
+    Response::builder()
+        .status(status)
+        .body(format!("<Error><Code>{code}</Code><Message>refused</Message></Error>").into())
+}
+
+fn etag(object: &Object) -> String {
+    format!("\"{:x}\"", md5::compute(&object.bytes))
+}
+
+fn get(state: &State, key: &str) -> Answer {
+    match state.objects.get(key) {
+        None => refusal(StatusCode::NOT_FOUND, "NoSuchKey"),
+        Some(_) if state.unreadable.contains(key) => refusal(StatusCode::FORBIDDEN, "InvalidObjectState"),
+        Some(object) => Response::builder()
+            .header(header::ETAG, etag(object))
+            .header(header::CONTENT_LENGTH, object.bytes.len())
+            .header(header::LAST_MODIFIED, object.modified.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string())
+            .body(object.bytes.clone().into()),
+    }
+}
+
+fn put(state: &mut State, key: String, head: &Parts, body: Bytes) -> Answer {
+    let is_checksum = |name: &header::HeaderName| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-");
+    if state.requires_checksums && !head.headers.keys().any(is_checksum) {
+        return refusal(StatusCode::BAD_REQUEST, "InvalidRequest");
+    }
+    if head.headers.contains_key(header::IF_NONE_MATCH) && state.objects.contains_key(&key) {
+        return refusal(StatusCode::PRECONDITION_FAILED, "PreconditionFailed");
+    }
+    let object = Object::new(body);
+    let answer = Response::builder().header(header::ETAG, etag(&object)).body(Full::default());
+    state.objects.insert(key, object);
+    answer
+}
+
+/// All matches fit into one page.
+fn list(state: &State, query: &str) -> Answer {
+    let query: BTreeMap<_, _> = form_urlencoded::parse(query.as_bytes()).collect();
+    let [prefix, after] = ["prefix", "start-after"].map(|name| query.get(name).map_or("", |value| value));
+    let mut rows = String::new();
+    let mut folders = BTreeSet::new();
+    for (key, object) in state.objects.iter().filter(|(key, _)| key.as_str() > after) {
+        let Some(rest) = key.strip_prefix(prefix) else { continue };
+        if let Some((folder, _)) = rest.split_once('/').filter(|_| query.contains_key("delimiter")) {
+            folders.insert(format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"));
+            continue;
+        }
+        rows += &format!(
+            "<Contents><Key>{key}</Key><Size>{}</Size><ETag>{}</ETag><LastModified>{:.3}</LastModified></Contents>",
+            object.bytes.len(),
+            etag(object),
+            object.modified
+        );
+    }
+    rows.extend(folders);
+    Response::builder().body(format!("<ListBucketResult>{rows}</ListBucketResult>").into())
+}
