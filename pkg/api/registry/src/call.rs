@@ -189,7 +189,7 @@ impl crate::Registry {
         let row = self.built_in.resource("", "resourcequotas")?;
         let seen = self.storage.get(&keys::object(row, quota.namespace(), quota.name()))?;
         let object = NewObject::encode(quota, attributes::of(row, quota));
-        (seen.revision().get().to_string() == quota.resource_version()).then_some(Companion { seen, object })
+        (seen.revision().get().to_string() == quota.resource_version()).then_some(Companion::Replace { seen, object })
     }
 
     /// Runs admission for an object that is not stored itself: an Eviction or a Binding.

@@ -6,12 +6,12 @@ use apimachinery::{ApiError, ApiResult, size};
 use bytes::Bytes;
 use model::Resource;
 use serde_json::Value;
-use storage::{NewObject, StorageError, StoredObject, UpdateError};
+use storage::{NewObject, StorageError};
 
 use crate::call::{Call, Charged, Operation};
-use crate::errors::flatten;
 use crate::errors::from_storage;
 use crate::metadata::Seen;
+use crate::services::is_about_service;
 use crate::{Registry, forms, keys, managed, metadata, names};
 
 /// Who owns the fields of a written object.
@@ -156,52 +156,36 @@ impl Registry {
         Ok(Prepared { object, managed_fields })
     }
 
+    /// Writes the object, its quota changes and its allocations in one transaction. Repeats if a quota has changed, or
+    /// if another write has taken an address or a port.
     async fn commit_create(&self, call: &Call<'_>, built: &mut Prepared) -> ApiResult<Bytes> {
-        let object = &mut built.object;
-        let charged = self.charge(&call.review(Operation::Create, object.name()), object, None).await?;
-        let reservation = self.services.begin(call, object, None).await?;
-        let key = keys::object(call.resource, call.namespace, object.name());
-        if call.dry_run {
-            return match self.storage.get(&key) {
-                Some(_) => Err(self.exists(call, &key, object)),
-                None => built.dry_run(call.resource),
-            };
-        }
-        match self.create_charged(call, &key, built, charged).await {
-            Ok(stored) => {
-                reservation.commit().await;
-                self.expiry.written(call.resource, &stored);
-                Ok(stored.body().clone())
-            }
-            Err(UpdateError::Storage(unknown @ StorageError::Unconfirmed)) => Err(from_storage(unknown)),
-            Err(refused) => {
-                reservation.abandon().await;
-                Err(match refused {
-                    UpdateError::Storage(StorageError::KeyExists { .. }) => self.exists(call, &key, &built.object),
-                    other => flatten(other),
-                })
-            }
-        }
-    }
-
-    /// Writes the object and its quota changes in one transaction. Repeats if a quota has changed.
-    async fn create_charged(
-        &self,
-        call: &Call<'_>,
-        key: &str,
-        built: &Prepared,
-        mut charged: Charged,
-    ) -> Result<StoredObject, UpdateError<ApiError>> {
+        let key = keys::object(call.resource, call.namespace, built.object.name());
+        let unallocated = is_about_service(call).then(|| built.object.clone());
         loop {
-            let new = built.encode(call.resource).map_err(UpdateError::Refused)?;
-            let Charged { companions, turn } = charged;
-            if let Some(stored) = self.storage.create_with(key, new, companions).await? {
-                return Ok(stored);
+            let object = &mut built.object;
+            let Charged { mut companions, turn } =
+                self.charge(&call.review(Operation::Create, object.name()), object, None).await?;
+            companions.extend(self.services.allocate(call, object, None).await?);
+            if call.dry_run {
+                return match self.storage.get(&key) {
+                    Some(_) => Err(self.exists(call, &key, object)),
+                    None => built.dry_run(call.resource),
+                };
             }
-            // Otherwise the next attempt would wait for this one.
+            let created = self.storage.create_with(&key, built.encode(call.resource)?, companions).await;
             drop(turn);
-            let review = call.review(Operation::Create, built.object.name());
-            charged = self.charge(&review, &built.object, None).await.map_err(UpdateError::Refused)?;
+            if let Some(unallocated) = &unallocated {
+                built.object.clone_from(unallocated);
+            }
+            match created {
+                Ok(Some(stored)) => {
+                    self.expiry.written(call.resource, &stored);
+                    return Ok(stored.body().clone());
+                }
+                Ok(None) => {}
+                Err(StorageError::KeyExists { .. }) => return Err(self.exists(call, &key, &built.object)),
+                Err(other) => return Err(from_storage(other)),
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use crate::call::{Call, DeleteOptions, Operation, Propagation, Review};
 use crate::create::answer;
 use crate::errors::flatten;
 use crate::list::{ListError, ListPage, ListQuery};
+use crate::services::Allocations;
 use crate::{Registry, forms, keys, metadata};
 
 /// How many objects of a collection are deleted concurrently.
@@ -63,7 +64,8 @@ impl Registry {
         marked: Option<&str>,
     ) -> ApiResult<(Deleted, Next)> {
         let key = keys::object(call.resource, call.namespace, call.name);
-        let step = Step { call, options, check, marked, decided: Mutex::new((Next::Remove, None)) };
+        let step =
+            Step { services: &self.services, call, options, check, marked, decided: Mutex::new((Next::Remove, None)) };
         let writing = self.storage.guaranteed_update(&key, |current| Box::pin(step.attempt(current)));
         let outcome = writing.await.map_err(flatten)?;
         let (next, dry) = step.decided.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -71,10 +73,7 @@ impl Registry {
             return Ok((Deleted { body, gone: next != Next::Mark }, Next::Remove));
         }
         let (stored, gone) = match outcome {
-            Outcome::Deleted(stored) => {
-                self.services.release(call.resource, &stored).await;
-                (stored, true)
-            }
+            Outcome::Deleted(stored) => (stored, true),
             Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) => (stored, false),
             Outcome::Unchanged(None) => return Err(call.not_found()),
         };
@@ -115,6 +114,7 @@ impl Registry {
 }
 
 struct Step<'a> {
+    services: &'a Allocations,
     call: &'a Call<'a>,
     options: &'a DeleteOptions,
     check: &'a Check<'a>,
@@ -145,7 +145,7 @@ impl Step<'_> {
         let next = decide(call, options, &mut new);
         let (change, dry) = match next {
             _ if call.dry_run => (storage::Change::Keep, Some(answer(call.resource, &new)?)),
-            Next::Remove => (storage::Change::Delete, None),
+            Next::Remove => (self.services.removal(call.resource, &old), None),
             _ if new == old => (storage::Change::Keep, None),
             _ => (storage::Change::Put(forms::encode(call.resource, &new, None)?), None),
         };

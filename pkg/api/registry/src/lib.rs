@@ -10,7 +10,6 @@
 //! reading at [`Registry`], then [`create`](Registry::create) and [`update`](Registry::update).
 
 mod attributes;
-mod bitmap;
 mod call;
 mod create;
 mod delete;
@@ -73,7 +72,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Builds the registry, and loads reserved ports of Services and the age of Events.
+    /// Builds the registry, and loads the age of Events.
     pub fn new(options: Options) -> ApiResult<Arc<Self>> {
         let built_in = Catalogue::new(options.resources.clone());
         let registry = Self {
@@ -84,7 +83,6 @@ impl Registry {
             expiry: Arc::new(expiry::Queue::default()),
             storage: options.storage,
         };
-        registry.services.load()?;
         registry.expiry.load(&registry.storage)?;
         Ok(Arc::new(registry))
     }

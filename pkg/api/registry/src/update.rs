@@ -7,14 +7,13 @@ use apimachinery::{ApiError, ApiResult, GroupVersionKind, size};
 use bytes::Bytes;
 use model::SubresourceUpdate;
 use serde_json::Value;
-use storage::{Outcome, StorageError, StoredObject, UpdateError};
+use storage::{Outcome, StoredObject};
 
 use crate::call::{Call, Charged, Operation};
 use crate::create::{Ownership, Prepared};
 use crate::errors::{check_uid, flatten};
 use crate::managed::{self, Application, Check};
 use crate::metadata::Seen;
-use crate::services::Reservation;
 use crate::{Registry, forms, keys, metadata};
 
 /// The change of an object.
@@ -55,19 +54,10 @@ enum Owners {
 /// Data of one attempt that is needed after the commit.
 #[derive(Default)]
 struct Attempt {
-    reservation: Option<Reservation>,
     charged: Charged,
     /// The result of a dry run.
     dry: Option<Bytes>,
     created: bool,
-}
-
-impl Attempt {
-    async fn abandon(self) {
-        if let Some(reservation) = self.reservation {
-            reservation.abandon().await;
-        }
-    }
 }
 
 impl Registry {
@@ -96,30 +86,16 @@ impl Registry {
             .guaranteed_update(&key, |current| Box::pin(self.update_once(call, change, owners, current, slot)))
             .await;
         let attempt = attempt.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let outcome = match outcome {
-            Ok(outcome) => outcome,
-            Err(unknown @ UpdateError::Storage(StorageError::Unconfirmed)) => return Err(flatten(unknown)),
-            Err(refused) => {
-                attempt.abandon().await;
-                return Err(flatten(refused));
-            }
-        };
+        let outcome = outcome.map_err(flatten)?;
         if let Some(body) = attempt.dry {
             return Ok(Written { body, created: attempt.created });
-        }
-        if let Some(reservation) = attempt.reservation {
-            reservation.commit().await;
         }
         let stored = match outcome {
             Outcome::Put(stored) => {
                 self.expiry.written(call.resource, &stored);
                 stored
             }
-            Outcome::Unchanged(Some(stored)) => stored,
-            Outcome::Deleted(stored) => {
-                self.services.release(call.resource, &stored).await;
-                stored
-            }
+            Outcome::Unchanged(Some(stored)) | Outcome::Deleted(stored) => stored,
             Outcome::Unchanged(None) => return Err(call.not_found()),
         };
         Ok(Written { body: stored.body().clone(), created: attempt.created })
@@ -133,9 +109,8 @@ impl Registry {
         current: Option<StoredObject>,
         slot: &Mutex<Attempt>,
     ) -> Result<storage::Change, ApiError> {
-        // Release the allocations of an earlier attempt first, or this one would find them taken.
-        let earlier = std::mem::take(&mut *slot.lock().unwrap_or_else(PoisonError::into_inner));
-        earlier.abandon().await;
+        // An earlier attempt may hold the turn at the quotas, and this one would wait for it.
+        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Attempt::default();
         let mut attempt = Attempt::default();
         let next = match current {
             Some(stored) => self.update_existing(call, change, owners, &stored, &mut attempt).await?,
@@ -168,7 +143,7 @@ impl Registry {
         metadata::check_name(call, &built.object)?;
         attempt.created = true;
         attempt.charged = self.charge(&call.review(Operation::Create, call.name), &built.object, None).await?;
-        attempt.reservation = Some(self.services.begin(call, &mut built.object, None).await?);
+        attempt.charged.companions.extend(self.services.allocate(call, &mut built.object, None).await?);
         finish(call, built, attempt)
     }
 
@@ -242,11 +217,13 @@ impl Registry {
         managed::put(&mut new, list.filter(|_| owners == Owners::Kept));
         call.admission.validate(&review, Some(&new), Some(&old)).await?;
         if is_finished(&new) {
-            let built = Prepared::whole(new);
-            return if call.dry_run { finish(call, built, attempt) } else { Ok(storage::Change::Delete) };
+            if call.dry_run {
+                return finish(call, Prepared::whole(new), attempt);
+            }
+            return Ok(self.services.removal(call.resource, &old));
         }
         attempt.charged = self.charge(&review, &new, Some(&old)).await?;
-        attempt.reservation = Some(self.services.begin(call, &mut new, Some(&old)).await?);
+        attempt.charged.companions.extend(self.services.allocate(call, &mut new, Some(&old)).await?);
         if managed::is_unchanged(&new, &old) && forms::is_current(call.resource, stored) {
             attempt.dry = call.dry_run.then(|| stored.body().clone());
             return Ok(storage::Change::Keep);

@@ -145,6 +145,14 @@ pub(crate) enum Beaten {
     Companion,
 }
 
+pub(crate) fn absent(key: &str) -> Precondition {
+    Precondition::Absent { key: Bytes::copy_from_slice(key.as_bytes()) }
+}
+
+pub(crate) fn delete(key: &str) -> Operation {
+    Operation::Delete { key: Bytes::copy_from_slice(key.as_bytes()) }
+}
+
 /// The store of all objects. Clones share it.
 #[derive(Clone)]
 pub struct Storage {
@@ -228,8 +236,7 @@ impl Storage {
                 return Err(exists());
             }
         }
-        let precondition = Precondition::Absent { key: Bytes::copy_from_slice(key.as_bytes()) };
-        match self.write(precondition, self.put(key, object)?, companions).await? {
+        match self.write(absent(key), self.put(key, object)?, companions).await? {
             Ok(stored) => Ok(Some(stored)),
             Err(Beaten::Companion) => Ok(None),
             Err(Beaten::Object(_)) => Err(exists()),
@@ -253,9 +260,16 @@ impl Storage {
         companions: Vec<Companion>,
     ) -> Result<Result<StoredObject, Beaten>, StorageError> {
         let mut transaction = Transaction { preconditions: vec![precondition], operations: vec![operation] };
-        for Companion { seen, object } in companions {
-            transaction.preconditions.push(Precondition::unchanged(seen.record()));
-            transaction.operations.push(self.put(seen.key(), object)?);
+        for companion in companions {
+            let (precondition, operation) = match companion {
+                Companion::Create { key, object } => (absent(&key), self.put(&key, object)?),
+                Companion::Replace { seen, object } => {
+                    (Precondition::unchanged(seen.record()), self.put(seen.key(), object)?)
+                }
+                Companion::Delete { seen } => (Precondition::unchanged(seen.record()), delete(seen.key())),
+            };
+            transaction.preconditions.push(precondition);
+            transaction.operations.push(operation);
         }
         let proposed = self.inner.node.propose(&transaction).await;
         match proposed.map_err(|error| StorageError::from_propose(&error))? {

@@ -1,17 +1,18 @@
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use mvcc::{Operation, Precondition};
+use mvcc::Precondition;
 
-use crate::storage::Beaten;
+use crate::storage::{Beaten, absent, delete};
 use crate::{NewObject, Storage, StorageError, StoredObject};
 
 /// A change of another object that happens together with a write or not at all.
 #[derive(Clone, Debug)]
-pub struct Companion {
-    /// The version it must still have.
-    pub seen: StoredObject,
-    /// Its new content.
-    pub object: NewObject,
+pub enum Companion {
+    /// Its key must still be free.
+    Create { key: String, object: NewObject },
+    /// It must still have the version `seen`.
+    Replace { seen: StoredObject, object: NewObject },
+    /// It must still have the version `seen`.
+    Delete { seen: StoredObject },
 }
 
 /// The change that an update makes.
@@ -25,6 +26,8 @@ pub enum Change {
     PutWith(NewObject, Vec<Companion>),
     /// Deletes the object.
     Delete,
+    /// Deletes the object, and changes its companions with it.
+    DeleteWith(Vec<Companion>),
 }
 
 /// The result of an update.
@@ -69,7 +72,7 @@ impl Storage {
                 Ok(Change::Put(object) | Change::PutWith(object, _)) => {
                     !current.as_ref().is_some_and(|current| current.same_as(object))
                 }
-                Ok(Change::Delete) => current.is_some(),
+                Ok(Change::Delete | Change::DeleteWith(_)) => current.is_some(),
             };
             if !writes && !std::mem::replace(&mut newest, true) {
                 self.read_barrier().await?;
@@ -86,13 +89,12 @@ impl Storage {
             let (operation, companions, deletes) = match wanted {
                 Change::Put(object) => (self.put(key, object)?, Vec::new(), false),
                 Change::PutWith(object, companions) => (self.put(key, object)?, companions, false),
-                Change::Keep | Change::Delete => {
-                    (Operation::Delete { key: Bytes::copy_from_slice(key.as_bytes()) }, Vec::new(), true)
-                }
+                Change::Keep | Change::Delete => (delete(key), Vec::new(), true),
+                Change::DeleteWith(companions) => (delete(key), companions, true),
             };
             let precondition = match &current {
                 Some(object) => Precondition::unchanged(object.record()),
-                None => Precondition::Absent { key: Bytes::copy_from_slice(key.as_bytes()) },
+                None => absent(key),
             };
             match self.write(precondition, operation, companions).await? {
                 Ok(object) if deletes => return Ok(Outcome::Deleted(object)),

@@ -40,6 +40,7 @@ pub async fn start(server: &Arc<State>) -> ApiResult<()> {
     run("custom-groups", |server| Box::pin(api_services::run(server)));
     run("definitions", |server| Box::pin(definitions::run(server)));
     run("endpoints", |server| Box::pin(endpoints::run(server)));
+    run("node-ports", |server| Box::pin(async move { server.config.registry.keep_node_ports().await }));
     leave_endpoints_at_shutdown(server.clone());
     let (registry, shutdown) = (server.config.registry.clone(), server.shutdown.clone());
     server.shutdown.spawn(async move { registry.expire_events(shutdown).await });

@@ -1,7 +1,7 @@
 //! The addresses of Services. Each is an IPAddress object that refers to its Service, and creating the object allocates
-//! the address. So several servers can allocate without coordination. The price is a second commit for each new
-//! Service.
+//! the address.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use families::HasFamily as _;
 use futures::future::BoxFuture;
 use model::Resource;
 use serde_json::{Value, json};
-use storage::{Change, NewObject, Storage, StorageError, StoredObject};
+use storage::{Change, Companion, NewObject, Storage, StorageError, StoredObject};
 
 use crate::errors::from_storage;
 use crate::{attributes, keys, managed, metadata};
@@ -27,8 +27,8 @@ pub(super) struct Ledger {
     row: Arc<Resource>,
 }
 
-/// The Service that owns an address.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The Service that owns an address or a port.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Holder {
     pub namespace: String,
     pub name: String,
@@ -39,12 +39,24 @@ impl Holder {
         Self { namespace: service.namespace().to_owned(), name: service.name().to_owned() }
     }
 
+    pub fn of_stored(service: &StoredObject) -> Self {
+        let mut parts = service.key().rsplit('/').map(str::to_owned);
+        let name = parts.next().unwrap_or_default();
+        Self { namespace: parts.next().unwrap_or_default(), name }
+    }
+
     /// The Service that an IPAddress refers to, if any.
     pub fn named_by(address: &Value) -> Option<Self> {
         let text = |field: &str| address.str_at(field).to_owned();
         let is_service = address.str_at("spec/parentRef/group").is_empty()
             && address.str_at("spec/parentRef/resource") == "services";
         is_service.then(|| Self { namespace: text("spec/parentRef/namespace"), name: text("spec/parentRef/name") })
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
     }
 }
 
@@ -72,29 +84,28 @@ impl Ledger {
         Ok(page.map_err(from_storage)?.items)
     }
 
-    /// Allocates `address` to `holder`. Returns false if it is taken.
-    pub async fn take(&self, address: IpAddr, holder: &Holder) -> ApiResult<bool> {
-        let object = self.object(address, holder);
-        match self
-            .storage
-            .create(&self.key(address), NewObject::encode(&object, attributes::of(&self.row, &object)))
-            .await
-        {
-            Ok(_) => Ok(true),
-            Err(StorageError::KeyExists { .. }) => Ok(false),
+    /// The change that allocates `address` to `holder`. It fails if the address is taken by then.
+    pub fn claim(&self, address: IpAddr, holder: &Holder) -> Companion {
+        Companion::Create { key: self.key(address), object: self.object(address, holder) }
+    }
+
+    /// The change that releases `address`, if `holder` owns it.
+    pub fn release(&self, address: IpAddr, holder: &Holder) -> Option<Companion> {
+        let seen = self.get(address)?;
+        let object = seen.decode();
+        let goes = object.finalizers().is_empty() && Holder::named_by(&object).as_ref() == Some(holder);
+        goes.then_some(Companion::Delete { seen })
+    }
+
+    /// Assigns `address` to `holder` in place of the object `wrong`, unless another server has replaced that already.
+    pub async fn correct(&self, address: IpAddr, holder: &Holder, wrong: Option<StoredObject>) -> ApiResult<()> {
+        if let Some(wrong) = wrong.map(|stored| stored.decode()) {
+            self.remove_if(address, |current| current.uid() == wrong.uid()).await?;
+        }
+        match self.storage.create(&self.key(address), self.object(address, holder)).await {
+            Ok(_) | Err(StorageError::KeyExists { .. }) => Ok(()),
             Err(other) => Err(from_storage(other)),
         }
-    }
-
-    /// Assigns `address` to `holder`, overwriting any previous owner.
-    pub async fn correct(&self, address: IpAddr, holder: &Holder) -> ApiResult<()> {
-        self.remove_if(address, |_| true).await?;
-        self.take(address, holder).await.map(drop)
-    }
-
-    /// Releases `address` if `holder` owns it.
-    pub async fn give_back(&self, address: IpAddr, holder: &Holder) -> ApiResult<()> {
-        self.remove_if(address, |object| Holder::named_by(object).as_ref() == Some(holder)).await
     }
 
     /// Removes the object of `address` if `condition` is true at that moment.
@@ -108,7 +119,7 @@ impl Ledger {
         self.storage.guaranteed_update(&self.key(address), decide).await.map(drop).map_err(crate::errors::flatten)
     }
 
-    fn object(&self, address: IpAddr, holder: &Holder) -> Value {
+    fn object(&self, address: IpAddr, holder: &Holder) -> NewObject {
         let family = address.family().name();
         let mut object = json!({
             "apiVersion": "networking.k8s.io/v1", "kind": "IPAddress",
@@ -119,11 +130,11 @@ impl Ledger {
         });
         managed::own_made(&self.row, &mut object);
         metadata::fill_system_fields(&mut object);
-        object
+        NewObject::encode(&object, attributes::of(&self.row, &object))
     }
 }
 
-/// Returns true if the labels are those that [`Ledger::take`] writes.
+/// Returns true if the labels are those that [`Ledger::claim`] writes.
 pub(super) fn has_right_labels(object: &Value) -> bool {
     let label = |key: &str| object.labels().and_then(|labels| labels.get(key)?.as_str()).unwrap_or("");
     let family = if object.name().contains(':') { "IPv6" } else { "IPv4" };

@@ -1,11 +1,12 @@
 //! Accessors for the fields of a Service that allocation uses.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apis::addresses::sloppy_ip;
 use families::Family;
 use serde_json::Value;
-
-use super::Held;
 
 /// The listed addresses; just `None` for a headless Service.
 pub(super) fn addresses(service: &Value) -> Vec<String> {
@@ -16,19 +17,15 @@ pub(super) fn families(service: &Value) -> Vec<Family> {
     service.array_at("spec/ipFamilies").iter().filter_map(|name| Family::from_name(name.as_str()?)).collect()
 }
 
-pub(super) fn held_by(service: &Value) -> Vec<Held> {
-    let addresses = service.array_at("spec/clusterIPs").iter().filter_map(Value::as_str);
-    let addresses = addresses.filter_map(sloppy_ip).map(Held::Address);
+pub(super) fn held_addresses(service: &Value) -> Vec<IpAddr> {
+    service.array_at("spec/clusterIPs").iter().filter_map(Value::as_str).filter_map(sloppy_ip).collect()
+}
+
+/// The node ports, including the one for health checks.
+pub(super) fn held_ports(service: &Value) -> BTreeSet<u16> {
     let ports = service.array_at("spec/ports").iter().filter_map(|port| port.i64_at("nodePort"));
     let ports = ports.chain(service.i64_at("spec/healthCheckNodePort"));
-    let ports = ports.filter_map(|n| u16::try_from(n).ok()).filter(|n| *n > 0).map(Held::Port);
-    let mut held: Vec<Held> = Vec::new();
-    for one in addresses.chain(ports) {
-        if !held.contains(&one) {
-            held.push(one);
-        }
-    }
-    held
+    ports.filter_map(|n| u16::try_from(n).ok()).filter(|n| *n > 0).collect()
 }
 
 pub(super) fn needs_address(service: &Value) -> bool {

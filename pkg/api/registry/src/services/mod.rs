@@ -1,17 +1,20 @@
 //! Services: address families, and allocation of cluster addresses and node ports.
 //!
-//! Addresses are IPAddress objects, so their allocation is stored. Ports are only stored in the Services; their bitmap
-//! is rebuilt at startup. A write allocates what it needs before the commit and releases it if the commit fails; the
-//! repair cleans up after interrupted writes. Start reading at [`Allocations::begin`].
+//! The store decides: a Service is written in one transaction with the records of its addresses and ports, and that
+//! fails if another write has taken one of them. So a failed or interrupted write leaves nothing behind, and a server
+//! keeps no allocation in its memory. Repairs handle manual changes and the writes of older versions. Start reading at
+//! [`Allocations::allocate`].
 
 mod addresses;
 mod fields;
+mod finding;
+mod ports;
 mod ranges;
 mod repair;
+mod repair_ports;
 mod settle;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
@@ -19,13 +22,14 @@ use families::{Family, PerFamily};
 use ipnet::IpNet;
 use model::{Catalogue, Resource};
 use serde_json::Value;
-use storage::{ListOptions, Storage, StoredObject};
+use storage::{Change, Companion, ListOptions, Page, Storage};
 
-use crate::bitmap::Bitmap;
 use crate::call::Call;
+use crate::errors::from_storage;
 
 use addresses::{Holder, Ledger};
-use fields::held_by;
+use fields::held_addresses;
+use ports::NodePorts;
 use ranges::Ranges;
 
 const SERVICES: &str = "/registry/core/services/";
@@ -62,126 +66,23 @@ impl Default for ServiceOptions {
 }
 
 /// All allocations.
-pub struct Allocations(Arc<Shared>);
-
-struct Shared {
+pub struct Allocations {
     options: ServiceOptions,
     storage: Storage,
     ledger: Ledger,
-    ports: Mutex<Bitmap>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Held {
-    Address(IpAddr),
-    Port(u16),
-}
-
-/// The allocations and releases of one write. If the result of the write is unknown, drop it: ports are released at
-/// once, and addresses when the repair finds them unused.
-#[derive(Default)]
-pub struct Reservation {
-    shared: Option<Arc<Shared>>,
-    holder: Holder,
-    taken: Vec<Held>,
-    given_up: Vec<Held>,
-}
-
-impl Reservation {
-    fn new(shared: Arc<Shared>, holder: Holder) -> Self {
-        Self { shared: Some(shared), holder, taken: Vec::new(), given_up: Vec::new() }
-    }
-
-    /// The write succeeded: its allocations become permanent.
-    pub async fn commit(mut self) {
-        self.taken.clear();
-        let given_up = std::mem::take(&mut self.given_up);
-        self.free(given_up).await;
-    }
-
-    /// The write failed: releases its allocations.
-    pub async fn abandon(mut self) {
-        let taken = std::mem::take(&mut self.taken);
-        self.free(taken).await;
-    }
-
-    async fn free(&self, held: Vec<Held>) {
-        if let Some(shared) = &self.shared {
-            shared.free(held, &self.holder).await;
-        }
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        let Some(shared) = &self.shared else { return };
-        for held in self.taken.drain(..) {
-            if let Held::Port(port) = held {
-                shared.free_port(port);
-            }
-        }
-    }
-}
-
-impl Shared {
-    fn ports(&self) -> MutexGuard<'_, Bitmap> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn take_port(&self, port: u16) -> bool {
-        let offset = port.checked_sub(self.options.node_port_first);
-        offset.is_some_and(|n| self.ports().take(n.into()))
-    }
-
-    fn free_port(&self, port: u16) {
-        if let Some(offset) = port.checked_sub(self.options.node_port_first) {
-            self.ports().free(offset.into());
-        }
-    }
-
-    async fn free(&self, held: Vec<Held>, holder: &Holder) {
-        for one in held {
-            match one {
-                Held::Port(port) => self.free_port(port),
-                Held::Address(address) => {
-                    if let Err(error) = self.ledger.give_back(address, holder).await {
-                        tracing::warn!(%address, %error, "cannot release the address of a Service yet");
-                    }
-                }
-            }
-        }
-    }
-
-    fn stored_services(&self) -> ApiResult<Vec<StoredObject>> {
-        let page = self.storage.list(SERVICES, &ListOptions::default());
-        Ok(page.map_err(crate::errors::from_storage)?.items)
-    }
+    ports: NodePorts,
 }
 
 impl Allocations {
     pub fn new(options: ServiceOptions, storage: Storage, built_in: &Catalogue) -> ApiResult<Self> {
         let missing = || ApiError::internal("ipaddresses are not served");
         let row = built_in.resource("networking.k8s.io", "ipaddresses").ok_or_else(missing)?;
-        let ports = u32::from(options.node_port_last.saturating_sub(options.node_port_first)) + 1;
-        let ports = Mutex::new(Bitmap::new(ports, (ports / 32).clamp(16, 128)));
         let ledger = Ledger::new(storage.clone(), row.clone());
-        Ok(Self(Arc::new(Shared { options, storage, ledger, ports })))
+        Ok(Self { options, ports: NodePorts::new(storage.clone()), storage, ledger })
     }
 
     pub fn options(&self) -> &ServiceOptions {
-        &self.0.options
-    }
-
-    /// Marks the ports of all stored Services as taken.
-    pub fn load(&self) -> ApiResult<()> {
-        for stored in self.0.stored_services()? {
-            for held in held_by(&stored.decode()) {
-                if let Held::Port(port) = held {
-                    self.0.take_port(port);
-                }
-            }
-        }
-        Ok(())
+        &self.options
     }
 
     /// Sets the address families of the Service in `object`, or refuses those that the cluster lacks. Does nothing for
@@ -190,28 +91,50 @@ impl Allocations {
         if !is_about_service(call) {
             return Ok(());
         }
-        let served: Vec<Family> = self.0.options.ranges.families().collect();
+        let served: Vec<Family> = self.options.ranges.families().collect();
         let errors = apis::settle_families(object, old, &served);
         if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(&call.kind(), object.name(), &errors)) }
     }
 
-    /// Allocates missing addresses and ports for the Service in `object`. Does nothing for other resources.
-    pub async fn begin(&self, call: &Call<'_>, object: &mut Value, old: Option<&Value>) -> ApiResult<Reservation> {
+    /// Chooses the missing addresses and ports of the Service in `object`. Returns the changes that must be written
+    /// with it; they also release the addresses that it gives up. Does nothing for other resources.
+    pub async fn allocate(
+        &self,
+        call: &Call<'_>,
+        object: &mut Value,
+        old: Option<&Value>,
+    ) -> ApiResult<Vec<Companion>> {
         if !is_about_service(call) {
-            return Ok(Reservation::default());
+            return Ok(Vec::new());
         }
-        settle::settle(&self.0, object, old, call.dry_run).await
+        // Another server may have just released an address or a port, or given out a port without a claim.
+        self.storage.read_barrier().await.map_err(from_storage)?;
+        let mut companions = settle::settle(self, object, old)?;
+        companions.extend(old.iter().flat_map(|old| self.released(old, &held_addresses(object))));
+        Ok(companions)
     }
 
-    /// Releases the allocations of a deleted Service.
-    pub async fn release(&self, resource: &Resource, stored: &StoredObject) {
-        if resource.plural == "services" && resource.group.is_empty() {
-            let service = stored.decode();
-            self.0.free(held_by(&service), &Holder::of(&service)).await;
-        }
+    /// The change that removes an object. A Service takes its addresses with it.
+    pub fn removal(&self, resource: &Resource, object: &Value) -> Change {
+        if is_services(resource) { Change::DeleteWith(self.released(object, &[])) } else { Change::Delete }
+    }
+
+    /// Releases the addresses of `service`, except those that are `kept`.
+    fn released(&self, service: &Value, kept: &[IpAddr]) -> Vec<Companion> {
+        let holder = Holder::of(service);
+        let given_up = held_addresses(service).into_iter().filter(|address| !kept.contains(address));
+        given_up.filter_map(|address| self.ledger.release(address, &holder)).collect()
     }
 }
 
-fn is_about_service(call: &Call<'_>) -> bool {
-    call.resource.plural == "services" && call.resource.group.is_empty() && call.subresource.is_empty()
+fn stored_services(storage: &Storage) -> ApiResult<Page> {
+    storage.list(SERVICES, &ListOptions::default()).map_err(from_storage)
+}
+
+fn is_services(resource: &Resource) -> bool {
+    resource.plural == "services" && resource.group.is_empty()
+}
+
+pub fn is_about_service(call: &Call<'_>) -> bool {
+    is_services(call.resource) && call.subresource.is_empty()
 }

@@ -107,7 +107,7 @@ fn static_band(first: u128, last: u128) -> u128 {
 }
 
 /// All numbers in `first..=last`, from a random one on.
-fn from_anywhere(first: u128, last: u128) -> impl Iterator<Item = u128> {
+pub(super) fn from_anywhere(first: u128, last: u128) -> impl Iterator<Item = u128> {
     let start = if first < last { rand::rng().random_range(first..=last) } else { first };
     (start..=last).chain(first..start)
 }

@@ -1,25 +1,25 @@
-//! Reconciles IPAddress objects and Services. They can differ after a crash between the two writes, after manual
-//! changes, and for Services of versions without IPAddress objects. Runs at startup and, like upstream's repair, every
-//! three minutes.
+//! Reconciles IPAddress objects and Services. They can differ after manual changes, after the crash of an older version,
+//! which wrote them one after the other, and for Services of versions without IPAddress objects. Runs at startup and,
+//! like upstream's repair, every three minutes.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::{ApiResult, UserInfo};
 use component_base::Shutdown;
 use families::HasFamily as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 use storage::StoredObject;
 
 use super::addresses::{Holder, MANAGED_BY, MANAGER, has_right_labels};
-use super::{Ranges, Shared};
-use crate::call::{Call, NoAdmission};
+use super::finding::Finding;
+use super::{Ranges, stored_services};
 use crate::{Registry, metadata};
 
-const INTERVAL: Duration = Duration::from_secs(180);
-/// An address may be written this long before its Service.
+pub(super) const INTERVAL: Duration = Duration::from_secs(180);
+/// An older version may write an address this long before its Service.
 const GRACE_SECONDS: i64 = 60;
 const REPORTER: &str = "ipallocator-repair-controller";
 
@@ -27,14 +27,6 @@ const NOT_ALLOCATED: &str = "ClusterIPNotAllocated";
 
 /// All Services, by namespace and name.
 type Services = HashMap<(String, String), Value>;
-
-/// A problem, to be reported as an Event.
-struct Finding<'a> {
-    about: &'a Value,
-    reason: &'static str,
-    action: &'static str,
-    note: String,
-}
 
 impl Registry {
     /// Runs the repair periodically until shutdown.
@@ -48,57 +40,53 @@ impl Registry {
 
     /// Writes missing IPAddress objects, and removes unused ones.
     pub async fn repair_service_addresses(&self) -> ApiResult<()> {
-        let shared = &*self.services.0;
+        self.catch_up().await?;
         // Reads addresses before Services, so that a new address is not compared with an older list of Services.
-        let addresses = shared.ledger.all()?;
-        let ranges = Ranges::read(&shared.storage, &shared.options)?;
+        let addresses = self.services.ledger.all()?;
+        let ranges = Ranges::read(&self.storage, &self.services.options)?;
         let mut holders = Services::new();
-        for service in shared.stored_services()?.iter().map(StoredObject::decode) {
+        for service in stored_services(&self.storage)?.items.iter().map(StoredObject::decode) {
             holders.insert((service.namespace().to_owned(), service.name().to_owned()), service);
         }
         for service in holders.values() {
-            self.repair_service(shared, &ranges, &holders, service).await?;
+            self.repair_service(&ranges, &holders, service).await?;
         }
         for listed in addresses {
             let object = listed.decode();
             // Objects that have changed since, by this repair or by others, are left for the next run.
-            let same = shared.ledger.stored(object.name()).is_some_and(|now| now.revision() == listed.revision());
+            let same =
+                self.services.ledger.stored(object.name()).is_some_and(|now| now.revision() == listed.revision());
             let manager = object.labels().and_then(|labels| labels.get(MANAGED_BY)?.as_str());
             if same && manager == Some(MANAGER) {
-                self.repair_address(shared, &holders, &object).await?;
+                self.repair_address(&holders, &object).await?;
             }
         }
         Ok(())
     }
 
-    async fn repair_service(
-        &self,
-        shared: &Shared,
-        ranges: &Ranges,
-        services: &Services,
-        service: &Value,
-    ) -> ApiResult<()> {
+    async fn repair_service(&self, ranges: &Ranges, services: &Services, service: &Value) -> ApiResult<()> {
         let holder = Holder::of(service);
         let addresses = service.array_at("spec/clusterIPs").iter().filter_map(Value::as_str);
         for address in addresses.filter_map(|text| text.parse::<IpAddr>().ok()) {
-            let stored = shared.ledger.get(address);
-            let Some((reason, note)) = judge(ranges, services, &holder, address, stored) else { continue };
+            let stored = self.services.ledger.get(address);
+            let Some((reason, note)) = judge(ranges, services, &holder, address, stored.as_ref()) else { continue };
             // The Service may have changed since it was listed.
             let now = self.read("", "services", &holder.namespace, &holder.name);
             if !now.is_some_and(|service| has(&service, address)) {
                 continue;
             }
             if !note.is_empty() {
-                self.tell(Finding { about: service, reason, action: "ClusterIPAllocation", note }).await;
+                self.tell(Finding { about: service, reporter: REPORTER, reason, action: "ClusterIPAllocation", note })
+                    .await;
             }
             if reason == NOT_ALLOCATED {
-                shared.ledger.correct(address, &holder).await?;
+                self.services.ledger.correct(address, &holder, stored).await?;
             }
         }
         Ok(())
     }
 
-    async fn repair_address(&self, shared: &Shared, services: &Services, object: &Value) -> ApiResult<()> {
+    async fn repair_address(&self, services: &Services, object: &Value) -> ApiResult<()> {
         let Ok(address) = object.name().parse::<IpAddr>() else { return Ok(()) };
         let uid = object.uid();
         let (reason, note) = match Holder::named_by(object) {
@@ -128,45 +116,8 @@ impl Registry {
                 }
             }
         };
-        self.tell(Finding { about: object, reason, action: "IPAddressAllocation", note }).await;
-        shared.ledger.remove_if(address, |current| current.uid() == uid).await
-    }
-
-    /// Writes an Event. The repair continues if that fails.
-    async fn tell(&self, finding: Finding<'_>) {
-        let Finding { about, reason, action, note } = finding;
-        tracing::warn!(reason, "{note}");
-        let Some(found) = self.built_in.newest("", "events") else { return };
-        let namespace = if about.namespace().is_empty() { "default" } else { about.namespace() };
-        let now = jiff::Timestamp::now();
-        let event = json!({
-            "apiVersion": "v1", "kind": "Event",
-            "metadata": { "namespace": namespace, "name": format!("{}.{:x}", about.name(), now.as_nanosecond()) },
-            "involvedObject": {
-                "apiVersion": about.api_version(), "kind": about.kind(), "namespace": about.namespace(),
-                "name": about.name(), "uid": about.uid(), "resourceVersion": about.resource_version(),
-            },
-            "type": "Warning", "reason": reason, "message": note, "action": action,
-            "eventTime": apimachinery::time::format_micro(now),
-            "reportingComponent": REPORTER, "reportingInstance": format!("{REPORTER}-coracle"),
-            "source": {}, "firstTimestamp": null, "lastTimestamp": null,
-        });
-        let call = Call {
-            resource: found.resource,
-            version: found.version,
-            subresource: "",
-            namespace,
-            name: "",
-            user: &UserInfo::new("system:apiserver", ["system:masters"]),
-            field_manager: crate::managed::SERVER,
-            stated: Default::default(),
-            dry_run: false,
-            admission: &NoAdmission,
-            warnings: std::sync::Mutex::default(),
-        };
-        if let Err(error) = self.create(&call, event).await {
-            tracing::debug!(%error, reason, "cannot write an Event");
-        }
+        self.tell(Finding { about: object, reporter: REPORTER, reason, action: "IPAddressAllocation", note }).await;
+        self.services.ledger.remove_if(address, |current| current.uid() == uid).await
     }
 }
 
@@ -177,7 +128,7 @@ fn judge(
     services: &Services,
     holder: &Holder,
     address: IpAddr,
-    stored: Option<StoredObject>,
+    stored: Option<&StoredObject>,
 ) -> Option<(&'static str, String)> {
     let family = address.family();
     if !ranges.contain(address) {

@@ -1,57 +1,59 @@
 //! Chooses the addresses and ports of a Service.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use apis::addresses::sloppy_ip;
 use families::Family;
 use serde_json::{Value, json};
+use storage::Companion;
 
 use super::fields::{
-    addresses, families, held_by, needs_address, needs_health_port, needs_node_ports, ports_mut, spec,
+    addresses, families, held_addresses, held_ports, needs_address, needs_health_port, needs_node_ports, ports_mut,
+    spec,
 };
-use super::{Held, Holder, Ranges, Reservation, ServiceOptions, Shared};
+use super::ports::{PortsInUse, candidates};
+use super::{Allocations, Holder, Ranges, ServiceOptions};
 
-/// Allocates what `service` lacks; `old` is the Service before an update. A dry run allocates nothing.
-pub(super) async fn settle(
-    shared: &Arc<Shared>,
-    service: &mut Value,
-    old: Option<&Value>,
-    dry_run: bool,
-) -> ApiResult<Reservation> {
-    let reservation = Reservation::new(shared.clone(), Holder::of(service));
-    let had = old.map(held_by).unwrap_or_default();
-    let mut work = Work { shared, dry_run, had, reservation, errors: Vec::new() };
-    let settled = work.settle_all(service, old).await;
-    let Work { mut reservation, had, .. } = work;
-    if dry_run || settled.is_err() {
-        reservation.abandon().await;
-        return settled.map(|()| Reservation::default());
-    }
-    let has = held_by(service);
-    reservation.given_up = had.into_iter().filter(|held| !has.contains(held)).collect();
-    Ok(reservation)
+/// Fills in what `service` lacks; `old` is the Service before an update. Returns the claims to its new addresses and
+/// ports, and writes nothing.
+pub(super) fn settle(all: &Allocations, service: &mut Value, old: Option<&Value>) -> ApiResult<Vec<Companion>> {
+    let mut work = Work {
+        all,
+        holder: Holder::of(service),
+        had_addresses: old.map(held_addresses).unwrap_or_default(),
+        had_ports: old.map(held_ports).unwrap_or_default(),
+        in_use: if needs_node_ports(service) { all.ports.read()? } else { PortsInUse::default() },
+        new_ports: BTreeSet::new(),
+        claims: Vec::new(),
+        errors: Vec::new(),
+    };
+    work.settle_all(service, old)?;
+    Ok(work.claims)
 }
 
 struct Work<'a> {
-    shared: &'a Arc<Shared>,
-    dry_run: bool,
-    had: Vec<Held>,
-    reservation: Reservation,
+    all: &'a Allocations,
+    holder: Holder,
+    had_addresses: Vec<IpAddr>,
+    had_ports: BTreeSet<u16>,
+    in_use: PortsInUse,
+    new_ports: BTreeSet<u16>,
+    claims: Vec<Companion>,
     errors: field::ErrorList,
 }
 
 impl Work<'_> {
-    async fn settle_all(&mut self, service: &mut Value, old: Option<&Value>) -> ApiResult<()> {
+    fn settle_all(&mut self, service: &mut Value, old: Option<&Value>) -> ApiResult<()> {
         // The families of an unchanged Service may exceed its addresses if the cluster's families have changed.
         let is_same = |old: &Value| {
             let listed = addresses(service);
             !listed.is_empty() && addresses(old) == listed && families(old) == families(service)
         };
         if needs_address(service) && !old.is_some_and(is_same) {
-            self.settle_addresses(service).await?;
+            self.settle_addresses(service)?;
         }
         self.settle_ports(service);
         self.settle_health_port(service);
@@ -62,7 +64,7 @@ impl Work<'_> {
     }
 
     /// Allocates one address for each family of the Service.
-    async fn settle_addresses(&mut self, service: &mut Value) -> ApiResult<()> {
+    fn settle_addresses(&mut self, service: &mut Value) -> ApiResult<()> {
         let mut listed = addresses(service);
         if listed.first().is_some_and(|first| first == "None") {
             return Ok(());
@@ -72,8 +74,8 @@ impl Work<'_> {
         let given = json!(listed);
         for (address, family) in listed.iter_mut().zip(families) {
             if !address.is_empty() {
-                self.certain_address(address, &given).await?;
-            } else if let Some(found) = self.any_address(family).await? {
+                self.certain_address(address, &given)?;
+            } else if let Some(found) = self.any_address(family)? {
                 *address = found.to_string();
             }
         }
@@ -82,11 +84,11 @@ impl Work<'_> {
         Ok(())
     }
 
-    async fn any_address(&mut self, family: Family) -> ApiResult<Option<IpAddr>> {
-        let shared = self.shared;
-        let ranges = Ranges::read(&shared.storage, &shared.options)?;
-        for address in ranges.candidates(family).filter(|address| !shared.options.reserved.contains(address)) {
-            if self.take(address).await? {
+    fn any_address(&mut self, family: Family) -> ApiResult<Option<IpAddr>> {
+        let all = self.all;
+        let ranges = Ranges::read(&all.storage, &all.options)?;
+        for address in ranges.candidates(family).filter(|address| !all.options.reserved.contains(address)) {
+            if self.take_address(address) {
                 return Ok(Some(address));
             }
         }
@@ -96,14 +98,14 @@ impl Work<'_> {
     }
 
     /// Allocates an address that the client chose; `given` has all of them.
-    async fn certain_address(&mut self, text: &str, given: &Value) -> ApiResult<()> {
+    fn certain_address(&mut self, text: &str, given: &Value) -> ApiResult<()> {
         let Some(address) = sloppy_ip(text) else { return Ok(()) };
-        if self.had.contains(&Held::Address(address)) {
+        if self.had_addresses.contains(&address) {
             return Ok(());
         }
-        let why = if !Ranges::read(&self.shared.storage, &self.shared.options)?.may_give(address) {
+        let why = if !Ranges::read(&self.all.storage, &self.all.options)?.may_give(address) {
             "the provided network does not match the current range"
-        } else if !self.take(address).await? {
+        } else if !self.take_address(address) {
             "provided IP is already allocated"
         } else {
             return Ok(());
@@ -114,20 +116,22 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Returns false if `address` is taken. A dry run only checks.
-    async fn take(&mut self, address: IpAddr) -> ApiResult<bool> {
-        let shared = self.shared;
-        if shared.ledger.get(address).is_some() {
-            return Ok(false);
+    /// Returns false if `address` is taken.
+    fn take_address(&mut self, address: IpAddr) -> bool {
+        let is_free = self.all.ledger.get(address).is_none();
+        if is_free {
+            self.claims.push(self.all.ledger.claim(address, &self.holder));
         }
-        if self.dry_run {
-            return Ok(true);
+        is_free
+    }
+
+    /// Returns false if `port` is taken.
+    fn take_port(&mut self, port: u16) -> bool {
+        let is_free = self.in_use.is_free(port) && self.new_ports.insert(port);
+        if is_free {
+            self.claims.push(self.all.ports.claim(&self.in_use, port, &self.holder));
         }
-        let taken = shared.ledger.take(address, &self.reservation.holder).await?;
-        if taken {
-            self.reservation.taken.push(Held::Address(address));
-        }
-        Ok(taken)
+        is_free
     }
 
     fn settle_ports(&mut self, service: &mut Value) {
@@ -185,32 +189,26 @@ impl Work<'_> {
     }
 
     fn any_port(&mut self) -> Result<u16, String> {
-        let offset = self.shared.ports().take_any();
-        let offset = offset.and_then(|n| u16::try_from(n).ok());
-        let offset = offset.ok_or_else(|| "failed to allocate a nodePort: range is full".to_owned())?;
-        let port = self.shared.options.node_port_first + offset;
-        self.reservation.taken.push(Held::Port(port));
-        Ok(port)
+        let port = candidates(&self.all.options).find(|port| self.take_port(*port));
+        port.ok_or_else(|| "failed to allocate a nodePort: range is full".to_owned())
     }
 
     fn certain_port(&mut self, port: u16) -> Result<u16, String> {
-        let held = Held::Port(port);
-        let options = &self.shared.options;
-        if self.had.contains(&held) {
+        let options = &self.all.options;
+        if self.had_ports.contains(&port) {
             return Ok(port);
         }
         if port < options.node_port_first || port > options.node_port_last {
             return Err(self.out_of_range());
         }
-        if !self.shared.take_port(port) {
+        if !self.take_port(port) {
             return Err("provided port is already allocated".to_owned());
         }
-        self.reservation.taken.push(held);
         Ok(port)
     }
 
     fn out_of_range(&self) -> String {
-        let ServiceOptions { node_port_first, node_port_last, .. } = self.shared.options;
+        let ServiceOptions { node_port_first, node_port_last, .. } = self.all.options;
         format!(
             "provided port is not in the valid range. The range of valid ports is {node_port_first}-{node_port_last}"
         )

@@ -5,6 +5,7 @@
 
 mod eviction;
 mod namespaces;
+mod node_ports;
 mod owners;
 mod services;
 mod strategic;

@@ -9,10 +9,10 @@ use futures::future::join_all;
 use registry::{Call, Change, DeleteOptions, NoAdmission, Registry, ServiceOptions};
 use serde_json::{Value, json};
 
-struct World {
-    _directory: tempfile::TempDir,
-    store: storage::Storage,
-    registry: Arc<Registry>,
+pub struct World {
+    _directory: Arc<tempfile::TempDir>,
+    pub store: storage::Storage,
+    pub registry: Arc<Registry>,
     user: UserInfo,
 }
 
@@ -23,17 +23,33 @@ impl World {
     }
 
     async fn with_ranges(ranges: &str) -> Self {
+        let reserved = vec!["10.43.0.3".parse().unwrap()];
+        Self::with(ServiceOptions { ranges: ranges.parse().unwrap(), reserved, ..ServiceOptions::default() }).await
+    }
+
+    pub async fn with(services: ServiceOptions) -> Self {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let store = storage::Storage::open(storage::Config::new(directory.path().join("db"))).await.unwrap();
-        let reserved = vec!["10.43.0.3".parse().unwrap()];
-        let services = ServiceOptions { ranges: ranges.parse().unwrap(), reserved, ..ServiceOptions::default() };
+        Self::on(Arc::new(directory), store, services)
+    }
+
+    /// Another server with the same store.
+    pub fn another(&self) -> Self {
+        Self::on(self._directory.clone(), self.store.clone(), self.registry.service_options().clone())
+    }
+
+    fn on(directory: Arc<tempfile::TempDir>, store: storage::Storage, services: ServiceOptions) -> Self {
         let options = registry::Options { storage: store.clone(), resources: apis::resources(), services };
         let registry = Registry::new(options).unwrap();
         Self { _directory: directory, store, registry, user: UserInfo::new("test", []) }
     }
 
-    fn call<'c>(&'c self, plural: &str, name: &'c str) -> Call<'c> {
-        let group = if matches!(plural, "ipaddresses" | "servicecidrs") { "networking.k8s.io" } else { "" };
+    pub fn call<'c>(&'c self, plural: &str, name: &'c str) -> Call<'c> {
+        let group = match plural {
+            "ipaddresses" | "servicecidrs" => "networking.k8s.io",
+            "endpointslices" => "discovery.k8s.io",
+            _ => "",
+        };
         let found = self.registry.built_in().newest(group, plural).unwrap();
         Call {
             resource: found.resource,
@@ -50,7 +66,7 @@ impl World {
         }
     }
 
-    async fn create(&self, plural: &str, object: Value) -> ApiResult<Value> {
+    pub async fn create(&self, plural: &str, object: Value) -> ApiResult<Value> {
         let body = self.registry.create(&self.call(plural, ""), object).await?;
         Ok(serde_json::from_slice(&body).unwrap())
     }
@@ -60,7 +76,7 @@ impl World {
         Ok(made.str_at("spec/clusterIP").to_owned())
     }
 
-    async fn set(&self, plural: &str, name: &str, set: impl Fn(&mut Value) + Send + Sync) -> ApiResult<()> {
+    pub async fn set(&self, plural: &str, name: &str, set: impl Fn(&mut Value) + Send + Sync) -> ApiResult<()> {
         let patch = |mut object: Value| {
             set(&mut object);
             Ok(object)
@@ -68,7 +84,7 @@ impl World {
         self.registry.update(&self.call(plural, name), Change::Patch(&patch)).await.map(drop)
     }
 
-    async fn delete(&self, plural: &str, name: &str) {
+    pub async fn delete(&self, plural: &str, name: &str) {
         self.registry.delete(&self.call(plural, name), &DeleteOptions::default()).await.unwrap();
     }
 
@@ -95,14 +111,14 @@ impl World {
     }
 
     /// Addresses with their owners.
-    fn addresses(&self) -> BTreeMap<String, String> {
+    pub fn addresses(&self) -> BTreeMap<String, String> {
         let all = self.registry.read_all("networking.k8s.io", "ipaddresses", "");
         let all = all.iter().map(|stored| stored.decode());
         all.map(|object| (object.name().to_owned(), object.str_at("spec/parentRef/name").to_owned())).collect()
     }
 
     /// Reason, action and text of the Events about an object.
-    fn events(&self) -> Vec<String> {
+    pub fn events(&self) -> Vec<String> {
         let all = self.registry.read_all("", "events", "");
         let all = all.iter().map(|stored| stored.decode());
         let text = |event: Value| {

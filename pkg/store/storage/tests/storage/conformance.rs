@@ -79,7 +79,7 @@ async fn what_is_written_together_is_written_in_one_step_or_not_at_all() {
     let label = |name: &str| store.get(&key(name)).map(|object| object.attributes().label("app").unwrap().to_owned());
     let stale = create(&store, "other", "0").await;
     put(&store, "other", "1").await;
-    let with = |seen: &StoredObject| vec![Companion { seen: seen.clone(), object: pod("other", "2") }];
+    let with = |seen: &StoredObject| vec![Companion::Replace { seen: seen.clone(), object: pod("other", "2") }];
     assert!(store.create_with(&key("a"), pod("a", "x"), with(&stale)).await.unwrap().is_none());
     assert_eq!((label("a"), label("other").as_deref()), (None, Some("1")));
     let seen = store.get(&key("other")).unwrap();
@@ -88,6 +88,19 @@ async fn what_is_written_together_is_written_in_one_step_or_not_at_all() {
     assert_eq!(label("other").as_deref(), Some("2"));
     let taken = store.create_with(&key("a"), pod("a", "y"), with(&store.get(&key("other")).unwrap())).await;
     assert!(matches!(taken, Err(StorageError::KeyExists { .. })));
+}
+
+#[tokio::test]
+async fn companions_come_and_go_with_an_object() {
+    let store = store().await;
+    let new = || vec![Companion::Create { key: key("other"), object: pod("other", "0") }];
+    assert!(store.create_with(&key("a"), pod("a", "x"), new()).await.unwrap().is_some());
+    assert!(store.create_with(&key("b"), pod("b", "x"), new()).await.unwrap().is_none(), "the key is taken");
+    let seen = store.get(&key("other")).unwrap();
+    let both = |_| std::future::ready(Ok(Change::DeleteWith(vec![Companion::Delete { seen: seen.clone() }]))).boxed();
+    let outcome = store.guaranteed_update::<(), _>(&key("a"), both).await.unwrap();
+    assert!(matches!(outcome, Outcome::Deleted(object) if object.key() == key("a")));
+    assert_eq!(store.count(PODS), 0);
 }
 
 #[tokio::test]
@@ -101,7 +114,7 @@ async fn an_update_runs_again_when_what_it_writes_beside_the_object_has_changed(
         .guaranteed_update::<(), _>(&key("a"), |_| {
             calls += 1;
             let seen = std::mem::replace(&mut seen, inner.get(&key("other")).unwrap());
-            let change = Change::PutWith(pod("a", "y"), vec![Companion { seen, object: pod("other", "2") }]);
+            let change = Change::PutWith(pod("a", "y"), vec![Companion::Replace { seen, object: pod("other", "2") }]);
             async move { Ok(change) }.boxed()
         })
         .await

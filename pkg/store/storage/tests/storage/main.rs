@@ -7,4 +7,5 @@ mod common;
 mod conformance;
 mod group;
 mod kill;
+mod servers;
 mod watch;
