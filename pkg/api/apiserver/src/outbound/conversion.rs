@@ -8,9 +8,10 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{GroupVersion, Object};
 use customresources::{ConversionError, Converter};
 use serde_json::{Value, json};
-use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::runtime::{Builder, Runtime};
 
 use super::Outbound;
+use crate::state::lanes;
 
 /// Upstream's timeout for a response.
 const SECONDS: u64 = 30;
@@ -38,12 +39,7 @@ impl Conversion {
             // The caller may have gone.
             let _ = sender.send(outbound.post(&client_config, body, SECONDS).await.map_err(|error| error.to_string()));
         });
-        let wait = || answer.recv().unwrap_or_else(|_| Err("the server is shutting down".to_owned()));
-        match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-            // Moves the other tasks of this thread to another one.
-            Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
-            _ => wait(),
-        }
+        lanes::block_in_place(|| answer.recv().unwrap_or_else(|_| Err("the server is shutting down".to_owned())))
     }
 }
 

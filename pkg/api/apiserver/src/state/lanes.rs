@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use apimachinery::size::WEIGHT_MAX;
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
 /// The memory for large bodies that are arriving or wait for their turn.
@@ -17,6 +17,7 @@ const REMEMBERED: Duration = Duration::from_secs(60);
 const REMEMBERED_MAX: usize = 4096;
 /// The scheduling priority of the slow lane, as a `nice` value. On Linux it belongs to a thread.
 const NICE: i32 = 10;
+const THREAD_NAME: &str = "slow-lane";
 
 /// Half of the processors at most. It starts with the first expensive request; `None` if that failed.
 pub static SLOW_LANE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
@@ -24,9 +25,21 @@ pub static SLOW_LANE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     // The lane works with any priority.
     let step_back = || _ = rustix::process::setpriority_process(None, NICE);
     let built =
-        Builder::new_multi_thread().worker_threads(threads).thread_name("slow-lane").on_thread_start(step_back).build();
+        Builder::new_multi_thread().worker_threads(threads).thread_name(THREAD_NAME).on_thread_start(step_back).build();
     built.inspect_err(|error| tracing::error!(%error, "cannot start the threads for expensive requests")).ok()
 });
+
+/// Blocks this thread for `wait`, and moves its other tasks to another thread of the same runtime.
+pub fn block_in_place<T>(wait: impl FnOnce() -> T) -> T {
+    // Requests in the slow lane have entered the shared runtime. That one would supply the new thread, with the normal
+    // priority, and could then never shut down.
+    let is_in_lane = std::thread::current().name() == Some(THREAD_NAME);
+    let _lane = is_in_lane.then(|| SLOW_LANE.as_ref().map(Runtime::enter));
+    match Handle::try_current().map(|handle| handle.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
+        _ => wait(),
+    }
+}
 
 /// User, verb and resource.
 pub type RequestKind = (String, &'static str, String);
@@ -69,5 +82,22 @@ impl Lanes {
             slow.insert(kind, Instant::now() + REMEMBERED);
         }
         self.has_slow.store(true, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocking_in_the_slow_lane_takes_no_thread_of_the_shared_runtime() {
+        let shared = Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let home = shared.handle().clone();
+        let lane = SLOW_LANE.as_ref().unwrap();
+        let blocking = lane.spawn(async move {
+            let _home = home.enter();
+            block_in_place(|| Handle::current().id())
+        });
+        assert_eq!(shared.block_on(blocking).unwrap(), lane.handle().id());
     }
 }
