@@ -178,10 +178,7 @@ impl Registry {
                 built.object.clone_from(unallocated);
             }
             match created {
-                Ok(Some(stored)) => {
-                    self.expiry.written(call.resource, &stored);
-                    return Ok(stored.body().clone());
-                }
+                Ok(Some(stored)) => return Ok(stored.body().clone()),
                 Ok(None) => {}
                 Err(StorageError::KeyExists { .. }) => return Err(self.exists(call, &key, &built.object)),
                 Err(other) => return Err(from_storage(other)),

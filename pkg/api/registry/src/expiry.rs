@@ -1,20 +1,19 @@
 //! Deletes events an hour after their last write. All entries have the same lifetime, so a single queue is in order of
-//! expiry.
+//! expiry. Every server follows all events, because the one that wrote an event may be gone by then.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
-use component_base::Shutdown;
-use model::Resource;
-use storage::{Change, ListOptions, Storage, StoredObject};
-use tokio::sync::Notify;
+use futures::StreamExt as _;
+use storage::{Change, EventKind, ListOptions, Storage, StoredObject};
 use tokio::time::Instant;
 
-const LIFETIME: Duration = Duration::from_secs(3600);
-/// The delay after a failed deletion, as while the store has no majority.
+use crate::errors::from_storage;
+
+pub const LIFETIME: Duration = Duration::from_secs(3600);
+/// The delay after a failed deletion, as while the store has no majority. Followers give the leader this long, too.
 const RETRY: Duration = Duration::from_secs(60);
 const PREFIX: &str = "/registry/core/events/";
 
@@ -25,77 +24,54 @@ struct Entry {
     revision: u64,
 }
 
-#[derive(Default)]
-pub struct Queue {
-    entries: Mutex<VecDeque<Entry>>,
-    filled: Notify,
+impl Entry {
+    fn new(stored: &StoredObject, left: Duration) -> Self {
+        Self { due: Instant::now() + left, key: stored.key().into(), revision: stored.revision().get() }
+    }
+
+    fn is_about(&self, current: Option<&StoredObject>) -> bool {
+        current.is_some_and(|stored| stored.revision().get() == self.revision)
+    }
 }
 
-impl Queue {
-    /// Queues the stored events by age.
-    pub fn load(&self, storage: &Storage) -> ApiResult<()> {
-        let page = storage.list(PREFIX, &ListOptions::default()).map_err(crate::errors::from_storage)?;
-        let now = jiff::Timestamp::now().as_second();
-        let mut loaded: Vec<Entry> = page
-            .items
-            .iter()
-            .map(|stored| {
-                let left = LIFETIME.saturating_sub(age(stored, now));
-                Entry { due: Instant::now() + left, key: stored.key().into(), revision: stored.revision().get() }
-            })
-            .collect();
-        loaded.sort_by_key(|entry| entry.due);
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).extend(loaded);
-        Ok(())
-    }
-
-    /// Called after every write; ignores other resources.
-    pub fn written(&self, resource: &Resource, stored: &StoredObject) {
-        if resource.plural != "events" {
-            return;
-        }
-        let entry =
-            Entry { due: Instant::now() + LIFETIME, key: stored.key().into(), revision: stored.revision().get() };
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).push_back(entry);
-        self.filled.notify_one();
-    }
-
-    /// Deletes expired events, and sleeps until the next one expires.
-    pub async fn run(&self, storage: &Storage, shutdown: Shutdown) {
-        while !shutdown.is_triggered() {
-            let next = self.entries.lock().unwrap_or_else(PoisonError::into_inner).front().map(|entry| entry.due);
-            let wait = async {
-                match next {
-                    Some(due) => tokio::time::sleep_until(due).await,
-                    None => self.filled.notified().await,
-                }
-            };
-            if shutdown.race(wait).await.is_none() {
-                return;
-            }
-            while let Some(entry) = self.pop_due() {
-                if !expire(storage, &entry).await {
+/// Deletes expired events. Returns when the store stops or the watch falls behind.
+pub async fn run(storage: &Storage, lifetime: Duration) -> ApiResult<()> {
+    let (mut entries, revision) = load(storage, lifetime)?;
+    let mut changes = storage.watch(PREFIX, revision).map_err(from_storage)?;
+    loop {
+        let delay = if *storage.leadership().borrow() { Duration::ZERO } else { RETRY };
+        let next = entries.front().map(|entry| entry.due + delay);
+        tokio::select! {
+            change = changes.next() => match change {
+                Some(Ok(change)) if change.kind == EventKind::Deleted => {}
+                Some(Ok(change)) => entries.push_back(Entry::new(&change.object, lifetime)),
+                Some(Err(_)) | None => return Ok(()),
+            },
+            () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
+                let Some(entry) = entries.pop_front() else { continue };
+                if entry.is_about(storage.get(&entry.key).as_ref()) && !expire(storage, &entry).await {
                     // All later ones wait behind it.
-                    let again = Entry { due: Instant::now() + RETRY, ..entry };
-                    self.entries.lock().unwrap_or_else(PoisonError::into_inner).push_front(again);
+                    entries.push_front(Entry { due: Instant::now() + RETRY, ..entry });
                 }
             }
         }
     }
+}
 
-    fn pop_due(&self) -> Option<Entry> {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let due = entries.front().is_some_and(|entry| entry.due <= Instant::now());
-        if due { entries.pop_front() } else { None }
-    }
+/// The stored events by age, and the revision of that state.
+fn load(storage: &Storage, lifetime: Duration) -> ApiResult<(VecDeque<Entry>, u64)> {
+    let page = storage.list(PREFIX, &ListOptions::default()).map_err(from_storage)?;
+    let now = jiff::Timestamp::now().as_second();
+    let entry = |stored| Entry::new(stored, lifetime.saturating_sub(age(stored, now)));
+    let mut entries: Vec<Entry> = page.items.iter().map(entry).collect();
+    entries.sort_by_key(|entry| entry.due);
+    Ok((entries.into(), page.revision.get()))
 }
 
 /// Returns false if the store failed.
 async fn expire(storage: &Storage, entry: &Entry) -> bool {
-    let revision = entry.revision;
     let update = |current: Option<StoredObject>| {
-        let same = current.is_some_and(|stored| stored.revision().get() == revision);
-        let change = if same { Change::Delete } else { Change::Keep };
+        let change = if entry.is_about(current.as_ref()) { Change::Delete } else { Change::Keep };
         Box::pin(std::future::ready(Ok::<_, std::convert::Infallible>(change))) as futures::future::BoxFuture<'_, _>
     };
     if let Err(error) = storage.guaranteed_update(&entry.key, update).await {
@@ -112,4 +88,34 @@ fn age(stored: &StoredObject, now: i64) -> Duration {
     let last = stamps.iter().filter_map(|field| apimachinery::time::parse_seconds(event.str_at(field))).max();
     let seconds = now - last.unwrap_or(now);
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use storage::NewObject;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn events_expire_whichever_server_wrote_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = Storage::open(storage::Config::new(directory.path())).await.unwrap();
+        let write = async |name: &str| {
+            let event = NewObject::encode(&json!({}), storage::Attributes::default());
+            storage.create(&format!("{PREFIX}default/{name}"), event).await.unwrap();
+        };
+        let mut changes = storage.watch(PREFIX, storage.revision().get()).unwrap();
+        write("before").await;
+        let story = async {
+            while changes.next().await.unwrap().unwrap().kind != EventKind::Deleted {}
+            write("meanwhile").await;
+            while changes.next().await.unwrap().unwrap().kind != EventKind::Deleted {}
+        };
+        tokio::select! {
+            ended = run(&storage, Duration::from_millis(10)) => panic!("{ended:?}"),
+            outcome = tokio::time::timeout(RETRY / 2, story) => outcome.unwrap(),
+        }
+        assert_eq!(storage.count(PREFIX), 0);
+    }
 }

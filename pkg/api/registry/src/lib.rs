@@ -68,11 +68,9 @@ pub struct Registry {
     /// Notified when the catalogue is replaced.
     changed: tokio::sync::watch::Sender<()>,
     services: services::Allocations,
-    expiry: Arc<expiry::Queue>,
 }
 
 impl Registry {
-    /// Builds the registry, and loads the age of Events.
     pub fn new(options: Options) -> ApiResult<Arc<Self>> {
         let built_in = Catalogue::new(options.resources.clone());
         let registry = Self {
@@ -80,10 +78,8 @@ impl Registry {
             built_in,
             catalogue: Arc::new(ArcSwap::from_pointee(Catalogue::new(options.resources))),
             changed: tokio::sync::watch::Sender::default(),
-            expiry: Arc::new(expiry::Queue::default()),
             storage: options.storage,
         };
-        registry.expiry.load(&registry.storage)?;
         Ok(Arc::new(registry))
     }
 
@@ -125,9 +121,9 @@ impl Registry {
         self.storage.revision().get()
     }
 
-    /// Deletes expired events until shutdown.
-    pub async fn expire_events(&self, shutdown: component_base::Shutdown) {
-        self.expiry.run(&self.storage, shutdown).await;
+    /// Deletes expired events until the store stops or the watch falls behind.
+    pub async fn expire_events(&self) -> ApiResult<()> {
+        expiry::run(&self.storage, expiry::LIFETIME).await
     }
 
     /// The current state of an object.

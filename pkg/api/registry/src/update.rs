@@ -91,11 +91,7 @@ impl Registry {
             return Ok(Written { body, created: attempt.created });
         }
         let stored = match outcome {
-            Outcome::Put(stored) => {
-                self.expiry.written(call.resource, &stored);
-                stored
-            }
-            Outcome::Unchanged(Some(stored)) | Outcome::Deleted(stored) => stored,
+            Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) | Outcome::Deleted(stored) => stored,
             Outcome::Unchanged(None) => return Err(call.not_found()),
         };
         Ok(Written { body: stored.body().clone(), created: attempt.created })

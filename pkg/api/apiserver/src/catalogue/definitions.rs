@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use apimachinery::watch::EventType;
 use customresources::Converter;
@@ -15,12 +14,8 @@ use parking_lot::Mutex;
 use registry::{ListQuery, Registry, StoredObject, Watch, WatchEvent, WatchQuery};
 use serde_json::Value;
 
-use crate::http::path::RequestInfo;
-
 /// Group and plural of definitions.
 pub const DEFINITIONS: (&str, &str) = ("apiextensions.k8s.io", "customresourcedefinitions");
-/// How long a request for an unknown kind waits for this server to catch up with the others.
-const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The definitions that this server knows.
 pub struct Definitions(Mutex<Known>);
@@ -49,19 +44,6 @@ struct Kind {
 impl Definitions {
     pub fn new(converter: Arc<dyn Converter>) -> Self {
         Self(Mutex::new(Known { converter, watch: None, kinds: BTreeMap::new() }))
-    }
-
-    /// The catalogue for a request. If its kind is unknown, another server may have seen the definition first: waits
-    /// until this server has caught up.
-    pub async fn catalogue_for(&self, registry: &Registry, info: &RequestInfo<'_>) -> Arc<Catalogue> {
-        let catalogue = self.catalogue(registry);
-        let may_exist = info.group.contains('.') && !registry.is_alone();
-        if !may_exist || catalogue.find(info.group, info.version, info.resource).is_some() {
-            return catalogue;
-        }
-        // Without a majority there is nothing to catch up with.
-        let _ = tokio::time::timeout(PATIENCE, Box::pin(registry.catch_up())).await;
-        self.catalogue(registry)
     }
 
     /// The catalogue, including every change that was written before this call.

@@ -11,6 +11,9 @@ use crate::state::{Context, method_not_allowed};
 use crate::stream::aggregated;
 
 pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+    if context.is_caught_up && context.found.is_none() {
+        Box::pin(aggregated::await_own_check(context)).await;
+    }
     if let Some(remote) = aggregated::find(context) {
         return Box::pin(aggregated::forward(context, &remote, body)).await;
     }
@@ -47,9 +50,13 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
 
 /// Whether a path is about the servers themselves, and not about the objects that they store.
 pub fn is_about_server(path: &str) -> bool {
+    is_probe(path) || joining::is_path(path)
+}
+
+/// Whether a path is one of those that monitoring and load balancers ask.
+pub fn is_probe(path: &str) -> bool {
     matches!(path, "/version" | "/healthz" | "/livez" | "/readyz" | "/metrics" | "/metrics/slis")
         || is_health_part(path)
-        || joining::is_path(path)
 }
 
 /// Matches `/readyz/ping` and the like.

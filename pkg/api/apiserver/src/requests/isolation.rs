@@ -104,6 +104,7 @@ async fn in_slow_lane(context: &Context<'_>, body: RequestBody, share: impl Send
     let Some(lane) = &*SLOW_LANE else { return timed(context, body).await };
     let (server, parts) = (Arc::clone(context.server), context.parts.clone());
     let (user, is_in_process, trail) = (context.user.clone(), context.is_in_process, context.trail.clone());
+    let is_caught_up = context.is_caught_up;
     let home = Handle::current();
     let work = async move {
         let _share = share;
@@ -119,6 +120,7 @@ async fn in_slow_lane(context: &Context<'_>, body: RequestBody, share: impl Send
             query,
             user,
             is_in_process,
+            is_caught_up,
             trail,
             upgrade: Mutex::default(),
         };

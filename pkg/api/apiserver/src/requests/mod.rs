@@ -2,6 +2,7 @@
 
 mod auditing;
 mod dispatch;
+mod freshness;
 mod isolation;
 mod limits;
 pub mod peer;

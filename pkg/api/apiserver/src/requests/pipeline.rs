@@ -1,5 +1,5 @@
-//! The steps of every request: deadline, authentication, audit, impersonation, fairness, authorization, isolation,
-//! dispatch, metrics.
+//! The steps of every request: deadline, freshness, authentication, audit, impersonation, fairness, authorization,
+//! isolation, dispatch, metrics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use registry::Found;
 
 use super::auditing::{self, Audited};
+use super::freshness::{self, Need};
 use super::peer::Peer;
 use super::{dispatch, isolation, limits, width};
 use crate::http::body::RequestBody;
@@ -37,6 +38,8 @@ pub struct Patient;
 /// Values that are set during a request and outlive its handler.
 struct Admitted {
     started: Instant,
+    /// See [`freshness::catch_up`].
+    caught_up: ApiResult<bool>,
     audited: OnceLock<Audited>,
     flow: OnceLock<Arc<Flow>>,
     ticket: OnceLock<Ticket>,
@@ -55,24 +58,32 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     {
         return respond::error(&parts, &error);
     }
+    let limit = if info.is_long_running() { Ok(None) } else { limits::deadline(&query).map(Some) };
+    let deadline = limit.as_ref().ok().copied().flatten().map(|limit| tokio::time::Instant::now() + limit);
+    let caught_up = if server.config.registry.is_alone() {
+        Ok(false)
+    } else {
+        let need = Need::of(&info, &query, stated_user(&parts, &peer).is_some());
+        Box::pin(freshness::catch_up(&server, need, deadline)).await
+    };
     let catalogue;
     let mut found = server.config.registry.built_in().find(info.group, info.version, info.resource);
     if found.is_none() && info.is_resource {
-        catalogue = server.definitions.catalogue_for(&server.config.registry, &info).await;
+        catalogue = server.catalogue();
         found = catalogue.find(info.group, info.version, info.resource);
     }
     let served = server.metrics.start(&info, found);
     let patient = info.is_long_running() && info.verb != "watch";
-    let limit = if info.is_long_running() { Ok(None) } else { limits::deadline(&query).map(Some) };
     let is_long_running = info.is_long_running();
-    let mut admitted = Admitted { started, audited: OnceLock::new(), flow: OnceLock::new(), ticket: OnceLock::new() };
+    let mut admitted =
+        Admitted { started, caught_up, audited: OnceLock::new(), flow: OnceLock::new(), ticket: OnceLock::new() };
     let outcome = match limit {
         Ok(limit) => {
             let work = run(&server, &parts, info, found, query, body, upgrade, &peer, limit, &admitted);
             let work = AssertUnwindSafe(work).catch_unwind();
-            match limit {
+            match deadline {
                 None => work.await,
-                Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+                Some(deadline) => tokio::time::timeout_at(deadline, work).await.unwrap_or_else(|_| {
                     server.metrics.terminated(&served, 504);
                     Ok(Err(limits::overdue()))
                 }),
@@ -149,6 +160,7 @@ async fn run<'a>(
     if trail.as_ref().is_some_and(|trail| !trail.record(Stage::RequestReceived)) {
         return Err(ApiError::internal("failed to store audit event"));
     }
+    server.feeds.apply(&server.config)?;
     let user = match auth::impersonation::impersonate(&parts.headers, &user, &*server.config.authorizer)? {
         Some(other) => {
             trail.iter().for_each(|trail| trail.impersonates(&other));
@@ -157,8 +169,19 @@ async fn run<'a>(
         None => user,
     };
     let is_in_process = peer.is_in_process();
-    let context =
-        Context { server, parts, info, found, query, user, is_in_process, trail, upgrade: Mutex::new(upgrade) };
+    let is_caught_up = matches!(admitted.caught_up, Ok(true));
+    let context = Context {
+        server,
+        parts,
+        info,
+        found,
+        query,
+        user,
+        is_in_process,
+        is_caught_up,
+        trail,
+        upgrade: Mutex::new(upgrade),
+    };
     let attributes = context.attributes(name.as_deref());
     // Like upstream, streams to kubelets need no seat, and watches only need one while they start.
     if !context.info.is_long_running() || context.info.verb == "watch" {
@@ -168,6 +191,10 @@ async fn run<'a>(
     let decision = server.config.authorizer.authorize(&attributes);
     context.trail.iter().for_each(|trail| auditing::note_decision(trail, &decision));
     decision.require(&attributes)?;
+    // Only now, because the error names servers. Aggregated APIs do not need the store.
+    if found.is_some() {
+        admitted.caught_up.clone()?;
+    }
     match peer.component() {
         Some(component) => components::serve(&context, component),
         None => isolation::serve(&context, body).await,
@@ -193,15 +220,19 @@ async fn enter(
     Ok(())
 }
 
+/// The user that a loop of this process stated.
+fn stated_user(parts: &Parts, peer: &Peer) -> Option<Arc<UserInfo>> {
+    if !peer.is_in_process() {
+        return None;
+    }
+    let shared = parts.extensions.get::<Arc<UserInfo>>().cloned();
+    shared.or_else(|| parts.extensions.get::<UserInfo>().cloned().map(Arc::new))
+}
+
 /// The user that an in-process caller stated, or that of the credentials.
 async fn authenticate(server: &State, parts: &Parts, peer: &Peer) -> ApiResult<Arc<UserInfo>> {
-    if peer.is_in_process() {
-        if let Some(user) = parts.extensions.get::<Arc<UserInfo>>() {
-            return Ok(user.clone());
-        }
-        if let Some(user) = parts.extensions.get::<UserInfo>() {
-            return Ok(Arc::new(user.clone()));
-        }
+    if let Some(user) = stated_user(parts, peer) {
+        return Ok(user);
     }
     let bare = !has_token(&parts.headers);
     if let Some(user) = peer.known_user().filter(|_| bare) {

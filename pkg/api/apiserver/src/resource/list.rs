@@ -15,7 +15,9 @@ use crate::state::Context;
 pub async fn list(context: &Context<'_>, found: Found<'_>) -> ApiResult<Response> {
     let media = render::negotiate(context, found, false)?;
     let query = options::list(context, found)?;
-    context.registry().reach_list(&query).await?;
+    if !(context.is_caught_up && query.resource_version.is_empty() && query.continue_token.is_empty()) {
+        context.registry().reach_list(&query).await?;
+    }
     answer(context, found, context.registry().list(found.resource, context.scope(found), &query), media)
 }
 

@@ -117,5 +117,9 @@ async fn reach_version(context: &Context<'_>) -> ApiResult<()> {
     let version = context.query.get("resourceVersion");
     let registry = context.registry();
     // Boxed, because a single server never waits unless the client asks for a revision.
-    if version.is_empty() && registry.is_alone() { Ok(()) } else { Box::pin(registry.reach_version(version)).await }
+    if version.is_empty() && (context.is_caught_up || registry.is_alone()) {
+        Ok(())
+    } else {
+        Box::pin(registry.reach_version(version)).await
+    }
 }

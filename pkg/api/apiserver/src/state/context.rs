@@ -30,6 +30,8 @@ pub struct Context<'a> {
     pub user: Arc<UserInfo>,
     /// Whether the caller is a part of this process.
     pub is_in_process: bool,
+    /// Whether this server has waited for the writes that other servers acknowledged before the request.
+    pub is_caught_up: bool,
     /// The audit event, if the policy wants one.
     pub trail: Option<Arc<audit::Trail>>,
     /// The connection, for requests that change the protocol. It can be taken once.

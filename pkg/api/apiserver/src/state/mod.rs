@@ -2,6 +2,7 @@
 
 mod config;
 mod context;
+mod feeds;
 pub mod joining;
 pub mod lanes;
 pub mod metrics;
@@ -13,13 +14,13 @@ use std::sync::Arc;
 use component_base::Shutdown;
 use fairness::Fairness;
 use model::Catalogue;
-use tokio::sync::Notify;
 
 use crate::catalogue::aggregation::Aggregation;
 use crate::catalogue::definitions::Definitions;
 use crate::catalogue::{discovery, openapi};
 use crate::outbound::usage::Collector;
 use crate::outbound::{Conversion, KubeletDialer, Outbound};
+use feeds::Feeds;
 use metrics::Metrics;
 use readiness::Readiness;
 
@@ -38,8 +39,8 @@ pub struct State {
     pub usage: Collector,
     discovery: discovery::Discovery,
     openapi: openapi::Custom,
-    /// Signals that a ClusterRole has changed, so that aggregating ones are updated.
-    pub roles_changed: Arc<Notify>,
+    /// The data of the authorizers.
+    pub feeds: Feeds,
     pub readiness: Readiness,
     /// Ends watches and other long responses.
     pub shutdown: Shutdown,
@@ -58,7 +59,7 @@ impl State {
             usage: Collector::default(),
             discovery: discovery::Discovery::default(),
             openapi: openapi::Custom::default(),
-            roles_changed: Arc::default(),
+            feeds: Feeds::new(),
             readiness: Readiness::new(&shutdown),
             config,
             shutdown,

@@ -21,6 +21,8 @@ use crate::state::Context;
 
 /// Clients query all group versions in sequence, so none may delay them for long.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for the check of a server that others have reached.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the other server that serves the requested group version, if any. Built-in kinds take precedence over
 /// aggregated ones, and these over custom kinds.
@@ -32,13 +34,29 @@ pub fn find(context: &Context<'_>) -> Option<Arc<Remote>> {
     if remotes.is_empty() {
         return None;
     }
-    let path = context.info.path;
-    let path = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?;
-    let mut parts = path.split('/');
-    let (group, version) = (parts.next()?, parts.next()?);
+    let (group, version) = group_version(context.info.path)?;
     let found = remotes.iter().find(|remote| remote.group == group && remote.version == version)?;
     let is_own = |resource: &Arc<Resource>| resource.group == group && resource.version(version).is_some();
     (!context.registry().built_in().all().iter().any(is_own)).then(|| found.clone())
+}
+
+fn group_version(path: &str) -> Option<(&str, &str)> {
+    let mut parts = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?.split('/');
+    Some((parts.next()?, parts.next()?))
+}
+
+/// If another API server has reported the requested group version as available, waits for the check of this one.
+pub async fn await_own_check(context: &Context<'_>) {
+    let Some((group, version)) = group_version(context.info.path) else { return };
+    if find(context).is_some_and(|remote| remote.available) {
+        return;
+    }
+    let name = format!("{version}.{group}");
+    let registered = context.registry().read("apiregistration.k8s.io", "apiservices", "", &name);
+    if registered.as_ref().is_some_and(Remote::is_reached_by_any) {
+        // After that, the client gets this server's own result.
+        let _ = tokio::time::timeout(CHECK_TIMEOUT, context.server.aggregation.reached(&name)).await;
+    }
 }
 
 /// Forwards the request.

@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use apimachinery::ApiResult;
-use apimachinery::meta::ObjectExt as _;
 use futures::{FutureExt as _, StreamExt as _};
 use model::Resource;
-use registry::{Change, DeleteOptions, StoredObject};
+use registry::{Change, StoredObject};
 use serde_json::{Value, json};
 
-use super::writer::{Pending, Writer, all};
+use super::writer::{Pending, Writer, all, unless_gone};
 use crate::catalogue::aggregation::{CUSTOM_GROUP_PRIORITY, group_priority, version_priority};
 use crate::state::State;
 
@@ -98,7 +97,7 @@ async fn settle(
                 writes.push(Box::pin(mend(&writer, name, spec)));
             }
             Some(_) => drop(right.insert(name.to_owned(), revision)),
-            None if kept == Some(label) => writes.push(Box::pin(remove(&writer, one))),
+            None if kept == Some(label) => writes.push(Box::pin(writer.remove(writer.found(GROUP, PLURAL)?, one))),
             _ => {}
         }
     }
@@ -120,16 +119,4 @@ async fn mend(writer: &Writer<'_>, name: &str, spec: Value) -> ApiResult<()> {
         Ok(current)
     };
     unless_gone(writer.registry.update(&call, Change::Patch(&put)).await.map(drop))
-}
-
-async fn remove(writer: &Writer<'_>, stored: &StoredObject) -> ApiResult<()> {
-    let object = stored.decode();
-    let call = writer.call(writer.found(GROUP, PLURAL)?, &object);
-    let options = DeleteOptions { uid: Some(object.uid().to_owned()), ..DeleteOptions::default() };
-    unless_gone(writer.registry.delete(&call, &options).await.map(drop))
-}
-
-/// Another server may have done the same.
-fn unless_gone(outcome: ApiResult<()>) -> ApiResult<()> {
-    outcome.or_else(|error| if matches!(error.reason(), "NotFound" | "Conflict") { Ok(()) } else { Err(error) })
 }

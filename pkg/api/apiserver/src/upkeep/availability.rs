@@ -60,10 +60,8 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
             tokio::select! {
                 event = registrations.next() => {
                     let Some(event) = event else { return Ok(()) };
-                    // Most events are about APIServices of this server.
-                    if let WatchEvent::Change { object, .. } = event?
-                        && concerns(&object.decode(), &known) {
-                        read(&server, &mut known);
+                    if let WatchEvent::Change { object, .. } = event? {
+                        note_change(&server, &mut known, &object.decode());
                     }
                 }
                 Some((remote, verdict)) = running.next() => settle(&server, &mut known, remote, verdict).await?,
@@ -110,9 +108,18 @@ async fn changed(backends: &mut Option<(Watch, Watch)>) -> ApiResult<Option<(Str
     }
 }
 
-/// Returns true if an APIService refers to another server, or did before.
-fn concerns(object: &Value, known: &BTreeMap<String, Known>) -> bool {
-    known.contains_key(object.name()) || Remote::of(object).is_some()
+fn note_change(server: &State, known: &mut BTreeMap<String, Known>, object: &Value) {
+    // Most events are about APIServices of this server.
+    if !known.contains_key(object.name()) && Remote::of(object).is_none() {
+        return;
+    }
+    read(server, known);
+    // Clients trust the status, so this server must not wait for its next retry if another one has succeeded.
+    if let Some(one) = known.get_mut(object.name()).filter(|one| !one.remote.available)
+        && Remote::is_reached_by_any(object)
+    {
+        one.next = Instant::now();
+    }
 }
 
 /// Updates `known` from the stored APIServices.

@@ -89,7 +89,14 @@ pub async fn write_aggregated(server: &State) -> ApiResult<()> {
         let object = json!({ "metadata": { "name": name } });
         let call = writer.call(found, &object);
         let put = |mut role: Value| {
-            role["rules"] = wanted.clone();
+            if role["rules"] == wanted {
+                return Ok(role);
+            }
+            // Another server may have written newer rules than `wanted`, and revoked ones must not return.
+            server.feeds.apply(&server.config)?;
+            if let Some((_, rules)) = server.config.policy.aggregated().iter().find(|(other, _)| *other == name) {
+                role["rules"] = auth::rbac::Rule::list_value(rules);
+            }
             Ok(role)
         };
         match writer.registry.update(&call, Change::Patch(&put)).await {

@@ -9,10 +9,10 @@ use apimachinery::ApiResult;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::time::now_rfc3339;
 use futures::StreamExt as _;
-use registry::{Call, Change, DeleteOptions, Found, ListQuery, WatchEvent, WatchQuery};
+use registry::{Call, Change, ListQuery, Registry, WatchEvent, WatchQuery};
 use serde_json::Value;
 
-use super::writer::Writer;
+use super::writer::{Pending, Writer, all};
 use crate::catalogue::definitions::{DEFINITIONS, name_of};
 use crate::state::State;
 
@@ -139,7 +139,12 @@ async fn clear(server: &State, definition: &Value) -> ApiResult<()> {
         let Some(found) = catalogue.newest(names.0, names.1) else { return Ok(()) };
         let query = WatchQuery { resource_version: registry.revision().to_string(), ..WatchQuery::default() };
         let mut watch = registry.watch(found.resource, None, query)?;
-        delete_all(&writer, found).await?;
+        let objects = registry.list(found.resource, None, &ListQuery::default())?.items;
+        // Checked after the list: a faster server may have finished, and the objects may be those of a new definition.
+        if !exists(registry, definition) {
+            return Ok(());
+        }
+        all(objects.iter().map(|object| Box::pin(writer.remove(found, object)) as Pending<'_>).collect()).await?;
         while registry.count(found.resource, None) > 0 {
             if watch.next().await.transpose()?.is_none() {
                 // The definition has changed in the meantime.
@@ -152,9 +157,7 @@ async fn clear(server: &State, definition: &Value) -> ApiResult<()> {
     }
 }
 
-async fn delete_all(writer: &Writer<'_>, found: Found<'_>) -> ApiResult<()> {
-    let everything = Value::Null;
-    let call = writer.call(found, &everything);
-    writer.registry.delete_collection(&call, &ListQuery::default(), &DeleteOptions::default()).await?;
-    Ok(())
+fn exists(registry: &Registry, definition: &Value) -> bool {
+    let current = registry.read(DEFINITIONS.0, DEFINITIONS.1, "", definition.name());
+    current.is_some_and(|current| current.uid() == definition.uid())
 }

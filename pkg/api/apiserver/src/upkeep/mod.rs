@@ -5,7 +5,6 @@
 //! APIServices.
 
 mod api_services;
-mod authorizers;
 mod availability;
 mod availability_check;
 mod bootstrap;
@@ -30,23 +29,32 @@ pub use writer::Writer;
 pub async fn start(server: &Arc<State>) -> ApiResult<()> {
     futures::try_join!(bootstrap::write(server), flow_control::write(server))?;
     flow_control::start(server);
-    authorizers::start(server).await?;
+    server.feeds.apply(&server.config)?;
     restore::start(server);
     let run = |name, task: fn(Arc<State>) -> futures::future::BoxFuture<'static, ApiResult<()>>| {
         let state = server.clone();
         supervise(name, &server.shutdown, move || task(state.clone()));
     };
+    run("authorizer-feed", |server| Box::pin(async move { server.feeds.follow(&server.config).await }));
+    run("clusterrole-aggregation", |server| Box::pin(aggregate_roles(server)));
     run("aggregation", |server| Box::pin(availability::run(server)));
     run("custom-groups", |server| Box::pin(api_services::run(server)));
     run("definitions", |server| Box::pin(definitions::run(server)));
     run("endpoints", |server| Box::pin(endpoints::run(server)));
+    run("event-expiry", |server| Box::pin(async move { server.config.registry.expire_events().await }));
     run("node-ports", |server| Box::pin(async move { server.config.registry.keep_node_ports().await }));
     leave_endpoints_at_shutdown(server.clone());
     let (registry, shutdown) = (server.config.registry.clone(), server.shutdown.clone());
-    server.shutdown.spawn(async move { registry.expire_events(shutdown).await });
-    let (registry, shutdown) = (server.config.registry.clone(), server.shutdown.clone());
     server.shutdown.spawn(async move { registry.keep_service_addresses(shutdown).await });
     Ok(())
+}
+
+/// Writes the effective rules into every aggregating ClusterRole whenever ClusterRoles change.
+async fn aggregate_roles(server: Arc<State>) -> ApiResult<()> {
+    loop {
+        bootstrap::write_aggregated(&server).await?;
+        server.feeds.roles_changed.notified().await;
+    }
 }
 
 fn leave_endpoints_at_shutdown(server: Arc<State>) {

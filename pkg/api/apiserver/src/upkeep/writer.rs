@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, UserInfo};
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use registry::{Call, Change, Found, NoAdmission, Registry, Watch, WatchQuery};
+use registry::{Call, Change, DeleteOptions, Found, NoAdmission, Registry, StoredObject, Watch, WatchQuery};
 use serde_json::Value;
 
 use crate::state::State;
@@ -16,6 +16,11 @@ pub type Pending<'a> = BoxFuture<'a, ApiResult<()>>;
 /// Runs writes concurrently, so that they share one sync to disk.
 pub async fn all(writes: Vec<Pending<'_>>) -> ApiResult<()> {
     stream::iter(writes).buffer_unordered(WRITES_AT_ONCE).try_collect().await
+}
+
+/// Another server may have done the same.
+pub fn unless_gone(outcome: ApiResult<()>) -> ApiResult<()> {
+    outcome.or_else(|error| if matches!(error.reason(), "NotFound" | "Conflict") { Ok(()) } else { Err(error) })
 }
 
 /// Writes with the server's own identity.
@@ -73,6 +78,13 @@ impl Writer<'_> {
             Err(error) if error.reason() != "AlreadyExists" => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// Deletes this very object, and never a later one with its name.
+    pub async fn remove(&self, found: Found<'_>, stored: &StoredObject) -> ApiResult<()> {
+        let object = stored.decode();
+        let options = DeleteOptions { uid: Some(object.uid().to_owned()), ..DeleteOptions::default() };
+        unless_gone(self.registry.delete(&self.call(found, &object), &options).await.map(drop))
     }
 
     /// Sets a label of an existing object. `object` has only its namespace and name.

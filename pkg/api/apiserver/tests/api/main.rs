@@ -29,7 +29,10 @@ mod pods;
 mod policies;
 mod quota;
 mod samples;
+#[path = "../../../../store/storage/tests/storage/servers.rs"]
+mod servers;
 mod services;
+mod several;
 mod snapshots;
 mod streams;
 mod support;

@@ -178,7 +178,11 @@ impl Api {
         let dir = Arc::new(TempDir::new().unwrap());
         let mut store = storage::Config::new(dir.path().join("db"));
         limits(&mut store);
-        let storage = storage::Storage::open(store).await.unwrap();
+        Self::on(storage::Storage::open(store).await.unwrap(), dir, versions)
+    }
+
+    /// A server on this store that has not started.
+    pub fn on(storage: storage::Storage, dir: Arc<TempDir>, versions: &[String]) -> Self {
         let pki = Pki::load_or_create(
             &dir.path().join("tls"),
             &Options { hostnames: vec!["localhost".to_owned()], ips: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] },
@@ -193,8 +197,12 @@ impl Api {
         let tokens = StaticTokens::default()
             .with("admin-token", masters.clone())
             .with("bob-token", UserInfo::new("bob", []))
+            .with("node-token", UserInfo::new("system:node:n", ["system:nodes"]))
             .with("server-token", UserInfo::new("coracle:server", ["system:bootstrappers"]));
-        let tokens = Arc::new(BearerToken(vec![Arc::new(tokens)]));
+        let issuer = Arc::new(Issuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], Arc::new(SystemClock)));
+        let lister = Arc::new(apiserver::reader::TokenLister(registry.clone()));
+        let accounts = auth::token::Verifier::new(&issuer, lister, Arc::new(SystemClock));
+        let tokens = Arc::new(BearerToken(vec![Arc::new(tokens), Arc::new(accounts)]));
         let kubelet_leaf = pki.client_leaf("kubelet-client", "system:kube-apiserver", &["system:masters"]).unwrap();
         let verifier = pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()]).unwrap());
         let shutdown = Shutdown::new();
@@ -219,7 +227,7 @@ impl Api {
             policy,
             node_graph,
             tokens,
-            issuer: Arc::new(Issuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], Arc::new(SystemClock))),
+            issuer,
             admission,
             tls: Arc::new(pki.server_config().unwrap()),
             kubelet_tls,

@@ -15,6 +15,7 @@ use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use crate::outbound::{Destination, Outbound, Trust};
 
@@ -26,6 +27,7 @@ pub use priorities::{CUSTOM_GROUP_PRIORITY, group_priority, version_priority};
 pub struct Aggregation {
     pub outbound: Arc<Outbound>,
     remotes: ArcSwap<Vec<Arc<Remote>>>,
+    published: watch::Sender<()>,
 }
 
 /// A group version behind a Service.
@@ -74,6 +76,11 @@ impl Remote {
         })
     }
 
+    /// Whether the status of an APIService says that some API server has reached its server.
+    pub fn is_reached_by_any(object: &Value) -> bool {
+        apis::conditions::is_true(object.array_at("status/conditions"), "Available") && Self::of(object).is_some()
+    }
+
     /// Whether this server itself responds.
     pub fn is_own(&self) -> bool {
         self.service.is_null()
@@ -119,7 +126,7 @@ fn usage() -> Remote {
 
 impl Aggregation {
     pub fn new(outbound: Arc<Outbound>) -> Self {
-        Self { outbound, remotes: ArcSwap::from_pointee(vec![Arc::new(usage())]) }
+        Self { outbound, remotes: ArcSwap::from_pointee(vec![Arc::new(usage())]), published: watch::Sender::default() }
     }
 
     /// All group versions that are not kinds of this server: those of other servers, and `metrics.k8s.io`.
@@ -134,6 +141,14 @@ impl Aggregation {
             remotes.push(Arc::new(own));
         }
         self.remotes.store(Arc::new(remotes));
+        self.published.send_replace(());
+    }
+
+    /// Waits until this server has reached the server of the APIService `name`.
+    pub async fn reached(&self, name: &str) {
+        let is_reached = |(): &()| self.remotes().iter().any(|remote| remote.name == name && remote.available);
+        // It cannot fail, as the sender is here.
+        let _ = self.published.subscribe().wait_for(is_reached).await;
     }
 
     /// The OpenAPI v2 documents of other servers, sorted by group priority.
