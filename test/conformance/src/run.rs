@@ -14,6 +14,8 @@ use crate::{Cluster, Test, beyond, tests};
 const AT_ONCE: usize = 12;
 /// A busy machine can make a test fail, so this many run once more. The output shows both attempts.
 const RETRIED_MAX: usize = 3;
+/// These look for races between servers, which may show only now and then. They get no second attempt.
+const NEVER_RETRIED: &[&str] = &["next_request::", "node_ports::"];
 /// Time limit for a test.
 const LIMIT: Duration = Duration::from_secs(240);
 /// Tests that would disturb others, for example by removing all history, run last.
@@ -36,7 +38,8 @@ pub async fn run(client: &Client, kubectl: &Kubectl, filters: &[String]) -> anyh
     };
     let mut failed = failures(together, AT_ONCE, "").await;
     failed.extend(failures(alone, 1, "").await);
-    if (1..=RETRIED_MAX).contains(&failed.len()) {
+    let is_final = |test: &Test| NEVER_RETRIED.iter().any(|module| test.name.starts_with(module));
+    if (1..=RETRIED_MAX).contains(&failed.len()) && !failed.iter().any(is_final) {
         println!("trying again, one at a time: {}", failed.iter().map(|test| test.name).collect::<Vec<_>>().join(" "));
         // The namespaces of the first attempt may still exist.
         failed = failures(failed, 1, "again_").await;

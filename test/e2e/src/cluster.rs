@@ -8,13 +8,19 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use crate::families::Families;
-use crate::host;
+use crate::hosts::trio::Trio;
 use crate::kubectl::{Kubectl, eventually};
+use crate::{balancer, host, hosts};
+
+/// The file that the server writes.
+const KUBECONFIG: &str = "kubeconfig.yaml";
 
 pub struct Cluster {
     pub kubectl: Kubectl,
     pub kubeconfig: PathBuf,
     server: Option<Child>,
+    /// The other servers, if there are three.
+    pub trio: Option<Trio>,
 }
 
 impl Cluster {
@@ -24,6 +30,31 @@ impl Cluster {
         cluster.launch(&[])?;
         cluster.wait_ready()?;
         Ok(cluster)
+    }
+
+    /// Like [`Self::start`], with two more servers. Clients reach all three through a balancer.
+    pub fn start_three() -> anyhow::Result<Self> {
+        hosts::prepare_switch()?;
+        let mut cluster = Self::prepared()?;
+        cluster.launch(&["--cluster-init"])?;
+        cluster.wait_ready()?;
+        let token = fs::read_to_string(host::work_dir().join("data/server/token"))?;
+        let trio = Trio::join(host::node_ip(), token.trim())?;
+        cluster.kubeconfig = trio.balancer.kubeconfig(&cluster.kubeconfig)?;
+        cluster.kubectl = Kubectl::new(&cluster.kubeconfig);
+        cluster.trio = Some(trio);
+        Ok(cluster)
+    }
+
+    /// The address at which clients reach the API.
+    pub fn address(&self) -> &'static str {
+        if self.trio.is_some() { balancer::ADDRESS } else { balancer::DIRECT }
+    }
+
+    /// The logs of all servers.
+    pub fn logs(&self) -> Vec<PathBuf> {
+        let others = self.trio.iter().flat_map(|trio| &trio.others);
+        others.map(hosts::Host::log_path).chain([log_path()]).collect()
     }
 
     /// Prepares an empty data folder with images to import; starts nothing.
@@ -37,8 +68,8 @@ impl Cluster {
                 fs::copy(image.path(), images.join(image.file_name()))?;
             }
         }
-        let kubeconfig = dir.join("kubeconfig.yaml");
-        Ok(Self { kubectl: Kubectl::new(&kubeconfig), kubeconfig, server: None })
+        let kubeconfig = dir.join(KUBECONFIG);
+        Ok(Self { kubectl: Kubectl::new(&kubeconfig), kubeconfig, server: None, trio: None })
     }
 
     /// Starts the server process with the existing data folder.
@@ -48,7 +79,7 @@ impl Cluster {
         let child = Command::new(binary())
             .arg("server")
             .arg(format!("--data-dir={}", dir.join("data").display()))
-            .arg(format!("--write-kubeconfig={}", self.kubeconfig.display()))
+            .arg(format!("--write-kubeconfig={}", dir.join(KUBECONFIG).display()))
             .args(["--node-name=node-1", "--node-ip", &host::node_ips(), host::EVICTION])
             .args(Families::of_run().flags())
             .args(extra)

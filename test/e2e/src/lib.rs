@@ -3,8 +3,10 @@
 //! Everything runs in new network, mount and process namespaces, so a run does not affect the machine and leaves
 //! nothing behind. `e2e [FILTER…]` runs the scenarios whose names contain a filter, `e2e conformance [FILTER…]` the
 //! matching conformance tests on two nodes, and `e2e hosts [--lanes N] [FILTER…]` the matching scenarios with several
-//! hosts, N at a time. `e2e lab COMMAND…` runs any command beside two nodes.
+//! hosts, N at a time. `e2e lab COMMAND…` runs any command beside two nodes. With `--three-servers` before the
+//! filters, scenarios and conformance tests run against three servers, and each connection goes to the next one.
 
+pub mod balancer;
 pub mod cluster;
 pub mod families;
 pub mod host;
@@ -37,7 +39,7 @@ pub fn main() -> std::process::ExitCode {
         _ if !host::is_inside() => return host::enter(),
         Some((first, words)) if first == hosts::pair::CONFORMANCE => hosts::pair::conformance(words).map(|()| 0),
         Some((first, words)) if first == "lab" => hosts::pair::lab(words).map(|()| 0),
-        _ => only.map_or_else(run, run_one),
+        _ => only.map_or_else(|| run(&words), run_one),
     };
     match outcome {
         Ok(0) => std::process::ExitCode::SUCCESS,
@@ -51,26 +53,30 @@ pub fn main() -> std::process::ExitCode {
 }
 
 /// Runs the chosen scenarios in order on one cluster. Returns the number of failures.
-fn run() -> anyhow::Result<usize> {
-    let filters: Vec<String> = std::env::args().skip(1).collect();
+fn run(words: &[String]) -> anyhow::Result<usize> {
+    let (has_three, filters) = hosts::trio::chosen(words);
     let chosen: Vec<_> = scenarios::ALL
         .iter()
         .filter(|(name, _)| filters.is_empty() || filters.iter().any(|f| name.contains(f)))
+        .filter(|(name, _)| !(has_three && scenarios::OF_ONE_SERVER.contains(name)))
         .collect();
     anyhow::ensure!(!chosen.is_empty(), "no scenario is named like {filters:?}");
     host::prepare()?;
     let started = Instant::now();
-    let mut cluster = Cluster::start()?;
+    let mut cluster = if has_three { Cluster::start_three() } else { Cluster::start() }?;
     println!("cluster ready after {:.1} s", started.elapsed().as_secs_f64());
     let mut report = Report::default();
     for (name, scenario) in &chosen {
-        let refused = || refusals::logged(&cluster::log_path()).into_iter();
-        let earlier = refused().len();
-        if !report.run(name, || scenario(&mut cluster).and_then(|()| refusals::check(name, refused().skip(earlier)))) {
+        let logs = cluster.logs();
+        let refused = || logs.iter().flat_map(|log| refusals::logged(log));
+        let earlier: Vec<String> = refused().collect();
+        let check = || refusals::check(name, refused().filter(|line| !earlier.contains(line)));
+        if !report.run(name, || scenario(&mut cluster).and_then(|()| check())) {
             cluster.explain();
         }
     }
     cluster.stop();
+    cluster.trio.iter().try_for_each(|trio| trio.balancer.check_spread())?;
     Ok(report.finish())
 }
 

@@ -37,6 +37,7 @@ mod store_faults;
 mod together;
 mod topologies;
 pub mod traffic;
+pub mod trio;
 mod work;
 
 use std::fs::{self, File};
@@ -87,11 +88,16 @@ pub struct Host {
     launched: String,
 }
 
-/// Sets up the switch.
+/// Prepares a run with several hosts.
 pub fn prepare() -> anyhow::Result<()> {
     let _ = fs::remove_dir_all(host::work_dir());
-    groups::remove_stale();
     host::hide_other_nodes()?;
+    prepare_switch()
+}
+
+/// Sets up the switch.
+pub fn prepare_switch() -> anyhow::Result<()> {
+    groups::remove_stale();
     for line in [
         "ip link set lo up".to_owned(),
         // Without an address of its own, a bridge changes it when a host leaves.

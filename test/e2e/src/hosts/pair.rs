@@ -7,7 +7,10 @@ use anyhow::{Context as _, ensure};
 
 use super::Host;
 use super::scenarios::{explained, wait_nodes};
+use super::trio::{self, Trio};
 use crate::families::{Families, at};
+use crate::kubectl::Kubectl;
+use crate::scenarios::unpooled_client;
 use crate::{conformance_client, host, refusals};
 
 /// The argument that runs the conformance tests.
@@ -33,13 +36,23 @@ fn own_logs(host: &Host) -> anyhow::Result<()> {
     host.run(&format!("mount --bind {} /var/log", logs.display())).map(drop)
 }
 
-/// Runs the tests of `test/conformance` whose names contain a filter, or all.
-pub fn conformance(filters: &[String]) -> anyhow::Result<()> {
-    explained(start("")?, |hosts| {
-        let (kubectl, kubeconfig) = (hosts[0].kubectl()?, hosts[0].kubeconfig_at(&hosts[0].address)?);
+/// Runs the tests of `test/conformance` for the arguments `[--three-servers] [FILTER…]`.
+pub fn conformance(words: &[String]) -> anyhow::Result<()> {
+    let (has_three, filters) = trio::chosen(words);
+    let hosts = start(if has_three { "--cluster-init " } else { "" })?;
+    let trio = has_three.then(|| Trio::join(&hosts[0].address, &hosts[0].token()?)).transpose()?;
+    explained(hosts, |hosts| {
+        let server = &hosts[0];
+        let kubeconfig = match &trio {
+            Some(trio) => trio.balancer.kubeconfig(&server.kubeconfig())?,
+            None => server.kubeconfig_at(&server.address)?,
+        };
         let failed = tokio::runtime::Runtime::new()?.block_on(async {
-            conformance::run::run(&conformance_client(&kubeconfig).await?, &kubectl, filters).await
+            let client =
+                if has_three { unpooled_client(&kubeconfig).await } else { conformance_client(&kubeconfig).await };
+            conformance::run::run(&client?, &Kubectl::new(&kubeconfig), filters).await
         })?;
+        trio.iter().try_for_each(|trio| trio.balancer.check_spread())?;
         let refused = refusals::check_hosts(CONFORMANCE);
         ensure!(failed.is_empty(), "{} tests failed: {}; {refused:?}", failed.len(), failed.join(" "));
         refused

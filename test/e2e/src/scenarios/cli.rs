@@ -132,6 +132,23 @@ pub fn namespace_deletion(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// With several servers, each command goes to the next one.
+pub fn node_ports(cluster: &mut Cluster) -> anyhow::Result<()> {
+    in_namespace(cluster, "ports", |cluster| {
+        let k = &cluster.kubectl;
+        let create = |name| format!("-n ports create service nodeport {name} --tcp=80:8080 --node-port=30080");
+        for _ in 0..2 {
+            k.run(&create("one"))?;
+            for _ in 0..2 {
+                let refusal = k.refused(&create("two"))?;
+                ensure!(refusal.contains("provided port is already allocated"), "{refusal}");
+            }
+            k.run("-n ports delete service one")?;
+        }
+        Ok(())
+    })
+}
+
 pub fn roles(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "roles", |cluster| {
         let k = &cluster.kubectl;
@@ -140,7 +157,8 @@ pub fn roles(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n roles create rolebinding reader --role=reader --serviceaccount=roles:reader")?;
         let token = k.run("-n roles create token reader")?;
         let as_reader = format!(
-            "--kubeconfig=/dev/null --insecure-skip-tls-verify --server=https://127.0.0.1:6443 --token={}",
+            "--kubeconfig=/dev/null --insecure-skip-tls-verify --server=https://{} --token={}",
+            cluster.address(),
             token.trim()
         );
         k.run(&format!("{as_reader} -n roles get configmaps"))?;

@@ -5,11 +5,14 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
+use hyper::header::{CONNECTION, HeaderValue};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, AttachParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
+use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
+use tower::util::MapRequestLayer;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
@@ -130,8 +133,22 @@ fn python(kubeconfig: &Path) -> anyhow::Result<()> {
 }
 
 /// A client that returns refusals to the conformance tests instead of retrying.
-pub async fn conformance_client(kubeconfig: &std::path::Path) -> anyhow::Result<kube::Client> {
+pub async fn conformance_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
+    Ok(kube::Client::try_from(without_retries(kubeconfig).await?)?)
+}
+
+/// The same with a new connection for each request, so that a balancer sends each to another server.
+pub async fn unpooled_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
+    let close = MapRequestLayer::new(|mut request: hyper::Request<kube::client::Body>| {
+        // A request for a WebSocket has this header already.
+        request.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+        request
+    });
+    Ok(ClientBuilder::try_from(without_retries(kubeconfig).await?)?.with_layer(&close).build())
+}
+
+async fn without_retries(kubeconfig: &Path) -> anyhow::Result<kube::Config> {
     let mut config = kube_config(kubeconfig).await?;
     config.default_retry = false;
-    Ok(kube::Client::try_from(config)?)
+    Ok(config)
 }

@@ -26,7 +26,7 @@ mod wrong;
 
 use std::time::Duration;
 
-pub use self::clients::{conformance_client, kube_client};
+pub use self::clients::{conformance_client, kube_client, unpooled_client};
 use crate::cluster::Cluster;
 
 pub type Scenario = fn(&mut Cluster) -> anyhow::Result<()>;
@@ -64,6 +64,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("devices_of_claims_reach_containers", resources::of_claims),
     ("configuration_reaches_containers", config::all_sources),
     ("a_namespace_takes_its_contents_with_it", cli::namespace_deletion),
+    ("node_ports_belong_to_one_service", cli::node_ports),
     ("roles_grant_and_nothing_else", cli::roles),
     ("quota_and_limits_hold", config::quota_and_limits),
     ("other_clients_work", clients::all),
@@ -73,6 +74,10 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("loops_run_as_their_own_processes", processes::loops),
     ("kill_loses_nothing_acknowledged", crash::twenty_kills),
 ];
+
+/// These are about the process of a single server, so `--three-servers` leaves them out.
+pub const OF_ONE_SERVER: &[&str] =
+    &["mistakes_get_one_clear_line", "loops_run_as_their_own_processes", "kill_loses_nothing_acknowledged"];
 
 /// Objects for any namespace.
 const SETTINGS: &str = "
