@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use auth::bootstrap::joining::KEYS_PATH;
 use client::raw;
 use jiff::Timestamp;
-use rotation::{Operation, Report, ServerReport};
+use rotation::{Finding, Operation, Report, ServerReport};
 
 use super::admin;
 use crate::flags::joining::AdminOptions;
@@ -74,12 +74,8 @@ async fn perform(admin: &AdminOptions, operation: Operation) -> anyhow::Result<(
     }
 }
 
-/// Prints a table with the rows of each server. Fails for the servers that do not answer.
-fn print_servers(
-    report: Report,
-    head: [&str; 3],
-    rows: impl Fn(&ServerReport) -> Vec<[String; 3]>,
-) -> anyhow::Result<Vec<ServerReport>> {
+/// Prints a table with the rows of each server.
+fn print_servers(report: &Report, head: [&str; 3], rows: impl Fn(&ServerReport) -> Vec<[String; 3]>) {
     let mut table = vec![["SERVER", head[0], head[1], head[2]].map(str::to_owned)];
     for (name, server) in report.servers.iter().filter_map(|(name, server)| Some((name, server.as_ref().ok()?))) {
         table.extend(rows(server).into_iter().map(|[a, b, c]| [name.clone(), a, b, c]));
@@ -87,19 +83,20 @@ fn print_servers(
     let width = |column: usize| table.iter().map(|row| row[column].len()).max().unwrap_or(0) + 3;
     let (first, second, third) = (width(0), width(1), width(2));
     table.iter().for_each(|[a, b, c, d]| println!("{a:first$}{b:second$}{c:third$}{d}"));
-    report.servers.into_iter().map(|(_, server)| server.map_err(anyhow::Error::msg)).collect()
 }
 
 fn check(report: Report) -> anyhow::Result<()> {
     let days = |not_after: i64| (not_after - Timestamp::now().as_second()) / (24 * 3600);
-    let servers = print_servers(report, ["CERTIFICATE", "EXPIRES", "DAYS LEFT"], |server| {
+    print_servers(&report, ["CERTIFICATE", "EXPIRES", "DAYS LEFT"], |server| {
         let date = |at: i64| Timestamp::from_second(at).unwrap_or_default().strftime("%Y-%m-%d").to_string();
         server
             .certificates
             .iter()
             .map(|one| [one.name.clone(), date(one.not_after), days(one.not_after).to_string()])
             .collect()
-    })?;
+    });
+    let servers: Vec<ServerReport> =
+        report.servers.into_iter().map(|(_, server)| server.map_err(anyhow::Error::msg)).collect::<Result<_, _>>()?;
     if servers.iter().any(|server| server.has_previous_service_keys) {
         println!(
             "Tokens of earlier ServiceAccount keys are valid until `coracle certificate retire-service-account-keys`."
@@ -127,7 +124,7 @@ fn status(report: Report) -> anyhow::Result<()> {
         server.secrets_key.as_ref().and_then(|key| server.secrets.get(key)).copied().unwrap_or(0)
     };
     let all = |server: &ServerReport| server.secrets.values().sum::<usize>();
-    let servers = print_servers(report, ["KEY", "KEPT IN", "SECRETS WITH THIS KEY"], |server| {
+    print_servers(&report, ["KEY", "KEPT IN", "SECRETS WITH THIS KEY"], |server| {
         let place = match (&server.secrets_key, server.is_key_from_file) {
             (None, _) => "-",
             (_, true) => "key file",
@@ -138,17 +135,12 @@ fn status(report: Report) -> anyhow::Result<()> {
             place.to_owned(),
             format!("{} of {}", current(server), all(server)),
         ]]
-    })?;
-    let is_on = |server: &ServerReport| server.secrets_key.is_some();
-    println!(
-        "{}",
-        match () {
-            () if !servers.iter().any(is_on) =>
-                "Secrets are not encrypted. `coracle secrets-encrypt enable` turns that on.",
-            () if servers.iter().all(|server| is_on(server) && current(server) == all(server)) =>
-                "All Secrets are encrypted.",
-            () => "Some Secrets do not have the current key. `coracle secrets-encrypt enable` finishes that.",
-        }
-    );
+    });
+    conclude(report.encryption())
+}
+
+fn conclude(Finding { notes, problems }: Finding) -> anyhow::Result<()> {
+    notes.iter().for_each(|note| println!("{note}"));
+    ensure!(problems.is_empty(), problems.join("\n"));
     Ok(())
 }

@@ -40,7 +40,7 @@ pub struct SecretsArguments {
 
 #[derive(Debug, Subcommand)]
 pub enum SecretsCommand {
-    /// Show the key of each server, and how many Secrets it encrypts
+    /// Check that every server has all Secrets only with the current key; fails if one has not, or does not answer
     Status(AdminOptions),
     /// Encrypt the Secrets of a cluster that an earlier version has created
     Enable(AdminOptions),

@@ -51,6 +51,7 @@ pub fn rotations(context: &ServerContext, storage: Storage) -> Rotations {
         certificates: context.certificates.clone(),
         storage,
         write_files,
+        data_dir: context.options.common.data_dir.clone(),
     })
 }
 

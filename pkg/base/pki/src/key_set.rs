@@ -186,6 +186,11 @@ impl KeySet {
         self.text(SECRETS).lines().next().map(|line| line.split_once(' ').map_or((line, true), |(id, _)| (id, false)))
     }
 
+    /// The IDs of the keys that only decrypt Secrets.
+    pub fn previous_secrets_keys(&self) -> Vec<String> {
+        self.text(SECRETS).lines().skip(1).filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+    }
+
     pub fn has_next_authorities(&self) -> bool {
         self.0.contains_key("next-server-ca.crt")
     }
@@ -286,9 +291,9 @@ impl KeySet {
         Ok(())
     }
 
-    /// The last of the previous keys stays, for a write that was on its way while all Secrets were encrypted anew.
+    /// No store may have a Secret with one of the previous keys any more.
     pub fn retire_secrets_keys(&mut self) -> Result<(), Error> {
-        let kept = self.text(SECRETS).split_inclusive('\n').take(2).collect();
+        let kept = self.text(SECRETS).split_inclusive('\n').take(1).collect();
         self.put(SECRETS, kept);
         Ok(())
     }

@@ -5,10 +5,13 @@
 //! of the disk would reveal the new one. So every server must be up. The keys on the servers are the only state: after an
 //! interruption the cluster works as it is, and the same command goes on from there.
 //!
-//! It must not know HTTP or flags. Start reading at [`Rotations`], then `steps`; `server` is the part of each server.
+//! It must not know HTTP or flags. Start reading at [`Rotations`], then `steps`; `server` is the part of each server,
+//! and `status` judges their reports.
 
 mod agents;
+mod inspection;
 mod server;
+mod status;
 mod steps;
 
 use std::sync::Arc;
@@ -18,7 +21,9 @@ use component_base::Shutdown;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+pub use inspection::Inspection;
 pub use server::{Certificate, Server, ServerReport};
+pub use status::Finding;
 use steps::Run;
 
 /// What an administrator asks for.
@@ -44,6 +49,8 @@ pub enum Error {
     Busy,
     #[error("server {name}: {why}")]
     Server { name: String, why: String },
+    #[error("the store of {} still has Secrets in plain text or with an earlier key", .0.join(", "))]
+    NotErased(Vec<String>),
     #[error("these nodes have not followed yet: {}; {remedy}", names.join(", "))]
     Agents { names: Vec<String>, remedy: &'static str },
     #[error("Secrets are not encrypted; run `coracle secrets-encrypt enable`")]
@@ -124,7 +131,9 @@ impl Rotations {
     pub async fn report(&self) -> Report {
         // First, so that the servers' reports are at least as new.
         let progress = self.progress.lock().clone();
-        Report { servers: self.server.reports().await, progress }
+        // The command that waits for an operation asks several times a second.
+        let inspects = !progress.as_ref().is_some_and(|progress| progress.is_running);
+        Report { servers: self.server.reports(inspects).await, progress }
     }
 
     /// Takes over newer keys of other servers. This one may have got its keys, but not joined yet, when they were replaced.

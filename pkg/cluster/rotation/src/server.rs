@@ -1,6 +1,7 @@
 //! The part of each server: it reports its keys, takes newer ones, and erases the history of its store.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,15 @@ use serde_json::{Value, json};
 use storage::{Member, Storage};
 
 use crate::Error;
+use crate::inspection::Inspection;
 
-/// For questions that a server answers from memory.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a report, which a server makes from memory.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for the questions of an operation, which should not fail because a machine is busy.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const EARLIER: &str = "it runs an earlier version of Coracle; upgrade all servers first";
+/// The answer to an unknown message, in every version.
+const UNKNOWN: &str = "it does not know this message; upgrade all servers";
 
 /// A message between servers, as JSON. The answer is a `Result` with a text as its error.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,6 +35,8 @@ pub(crate) enum Message {
     Check(KeySet),
     Install(KeySet),
     EraseHistory,
+    /// Answered with an [`Inspection`]. Servers that do not know it cannot erase their history reliably either.
+    Inspect,
 }
 
 /// The state of one server, without anything secret.
@@ -44,6 +53,8 @@ pub struct ServerReport {
     pub is_key_from_file: bool,
     /// The number of Secrets by the ID of their key; an empty one for plain text.
     pub secrets: BTreeMap<String, usize>,
+    /// The server that collects the reports adds it, unless it runs an operation or is of an earlier version.
+    pub inspection: Option<Result<Inspection, String>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,6 +73,7 @@ pub struct Server {
     pub certificates: ServerCertificates,
     pub storage: Storage,
     pub write_files: WriteFiles,
+    pub data_dir: PathBuf,
 }
 
 impl Server {
@@ -74,17 +86,19 @@ impl Server {
     }
 
     async fn answer(self: Arc<Self>, message: &[u8]) -> Result<Value, String> {
-        let done =
-            match serde_json::from_slice(message).map_err(|_| "it does not know this message; upgrade all servers")? {
-                Message::Report => return Ok(json!(self.report())),
-                Message::Keys => return Ok(json!(self.pki.keys())),
-                Message::Check(keys) => self.pki.check(&keys).map_err(|error| error.to_string()),
-                Message::Install(keys) => {
-                    let installed = tokio::task::spawn_blocking(move || self.install(&keys)).await;
-                    installed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
-                }
-                Message::EraseHistory => self.storage.erase_history().await.map_err(|error| error.to_string()),
-            };
+        let done = match serde_json::from_slice(message).map_err(|_| UNKNOWN)? {
+            Message::Report => return Ok(json!(self.report())),
+            Message::Keys => return Ok(json!(self.pki.keys())),
+            Message::Check(keys) => self.pki.check(&keys).map_err(|error| error.to_string()),
+            Message::Install(keys) => {
+                let storage = self.storage.clone();
+                let installed = tokio::task::spawn_blocking(move || self.install(&keys)).await;
+                storage.finish_encrypted_writes().await;
+                installed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+            }
+            Message::Inspect => return Ok(json!(self.inspect().await?)),
+            Message::EraseHistory => self.storage.erase_history().await.map_err(|error| error.to_string()),
+        };
         done.map(|()| Value::Null)
     }
 
@@ -92,6 +106,12 @@ impl Server {
         self.pki.install(keys)?;
         self.certificates.renew()?;
         (self.write_files)()
+    }
+
+    async fn inspect(self: Arc<Self>) -> Result<Inspection, String> {
+        self.storage.read_barrier().await.map_err(|error| error.to_string())?;
+        let inspected = tokio::task::spawn_blocking(move || Inspection::of(&self)).await;
+        inspected.map_err(|error| error.to_string())?.map_err(|error| format!("cannot read its store's files: {error}"))
     }
 
     fn report(&self) -> ServerReport {
@@ -116,6 +136,7 @@ impl Server {
             secrets_key: keys.secrets_key().map(|(id, _)| id.to_owned()),
             is_key_from_file: keys.secrets_key().is_some_and(|(_, is_own)| is_own),
             secrets: self.storage.encrypted_by_key(),
+            inspection: None,
         }
     }
 
@@ -129,26 +150,39 @@ impl Server {
     pub(crate) async fn ask<T: DeserializeOwned>(&self, member: &Member, message: &Message) -> Result<T, Error> {
         let failed = |why: String| Error::Server { name: member.name.clone(), why };
         let asking = self.storage.ask(member.id, json!(message).to_string().into());
-        let answer = match message {
-            Message::Install(_) | Message::EraseHistory => asking.await,
-            _ => tokio::time::timeout(ANSWER_TIMEOUT, asking)
-                .await
-                .map_err(|_| failed("it does not answer".to_owned()))?,
+        let limit = match message {
+            Message::Report => REPORT_TIMEOUT,
+            Message::Keys | Message::Check(_) => ANSWER_TIMEOUT,
+            // They wait for a disk. The store has a limit for them.
+            Message::Install(_) | Message::EraseHistory | Message::Inspect => Duration::MAX,
         };
+        let answer = tokio::time::timeout(limit, asking).await.map_err(|_| failed("it does not answer".to_owned()))?;
         let answer = answer.map_err(|error| failed(error.to_string()))?;
         let answer: Result<T, String> =
             serde_json::from_slice(&answer).map_err(|_| failed("its answer is unreadable".to_owned()))?;
-        answer.map_err(failed)
+        answer.map_err(|why| failed(if why == UNKNOWN { EARLIER.to_owned() } else { why }))
     }
 
-    pub(crate) async fn reports(&self) -> Vec<(String, Result<ServerReport, String>)> {
+    pub(crate) async fn reports(&self, inspects: bool) -> Vec<(String, Result<ServerReport, String>)> {
         let members = self.members().await;
         let asked = members.iter().map(async |member| {
-            (member.name.clone(), self.ask(member, &Message::Report).await.map_err(|error| error.to_string()))
+            let mut report = self.ask::<ServerReport>(member, &Message::Report).await;
+            if inspects && let Ok(report) = &mut report {
+                report.inspection = Some(self.ask(member, &Message::Inspect).await.map_err(|error| error.to_string()));
+            }
+            (member.name.clone(), report.map_err(|error| error.to_string()))
         });
         let mut reports = join_all(asked).await;
         reports.sort_by(|a, b| a.0.cmp(&b.0));
         reports
+    }
+
+    /// The inspection of each server, by its name.
+    pub(crate) async fn inspections(&self) -> Result<Vec<(String, Inspection)>, Error> {
+        let members = self.members().await;
+        let asked =
+            members.iter().map(async |member| Ok((member.name.clone(), self.ask(member, &Message::Inspect).await?)));
+        join_all(asked).await.into_iter().collect()
     }
 
     /// The keys of each server.

@@ -3,12 +3,15 @@
 use client::Client;
 use pki::KeySet;
 
+use crate::inspection::Inspection;
 use crate::server::{Message, Server};
 use crate::{Error, Operation, agents};
 
 const RETRY: &str = "they follow by themselves when they return";
 const RETRY_OR_FORCE: &str =
     "the old authorities are still trusted. Run the command again when these nodes are back, or with --force";
+/// How often Secrets are encrypted and erased, if an election interrupts that or a late write leaves something behind.
+const ROUNDS: usize = 3;
 
 /// An operation in progress.
 pub(crate) struct Run<'a> {
@@ -34,10 +37,13 @@ impl<'a> Run<'a> {
         Ok(run)
     }
 
-    /// One server after the other, so that the first one decides between two commands at once.
+    /// One server after the other, so that the first one decides between two commands at once. A server that joins
+    /// meanwhile is told too.
     async fn tell_all(&self, message: &Message) -> Result<(), Error> {
-        for member in self.server.members().await {
+        let mut told = Vec::new();
+        while let Some(member) = self.server.members().await.into_iter().find(|member| !told.contains(&member.id)) {
             self.server.ask::<()>(&member, message).await?;
+            told.push(member.id);
         }
         Ok(())
     }
@@ -86,9 +92,8 @@ impl<'a> Run<'a> {
             Operation::RetireServiceAccountKeys => {
                 self.step("tokens of earlier keys are refused", KeySet::retire_service_keys).await
             }
-            Operation::EnableEncryption if self.keys.secrets_key().is_some() => self.encrypt_anew().await,
-            Operation::RotateEncryptionKeys if self.keys.secrets_key().is_none() => Err(Error::NotEncrypted),
-            Operation::EnableEncryption | Operation::RotateEncryptionKeys => self.use_new_secrets_key().await,
+            Operation::EnableEncryption => self.enable_encryption().await,
+            Operation::RotateEncryptionKeys => self.rotate_encryption_keys().await,
         }
     }
 
@@ -105,28 +110,65 @@ impl<'a> Run<'a> {
         self.move_agents("the agents no longer trust the old authorities", (!force).then_some(RETRY)).await
     }
 
-    async fn use_new_secrets_key(&mut self) -> Result<(), Error> {
-        if !self.keys.has_next_secrets_key() {
-            let own = self.server.pki.newest_own_key()?;
-            match (self.keys.secrets_key(), &own) {
-                (Some((_, true)), None) => return Err(Error::NoKeyFile),
-                (Some((id, _)), Some(own)) if id == own.id() => {
-                    let is_finished = self.server.storage.encrypted_by_key().keys().all(|used| used == id);
-                    return if is_finished { Err(Error::NoNewKey) } else { self.encrypt_anew().await };
-                }
-                _ => {
-                    self.step("all servers can read the new key", |keys| keys.prepare_secrets_key(own.as_ref())).await?
+    async fn enable_encryption(&mut self) -> Result<(), Error> {
+        // Before any change: it fails if a server is too old to erase its history.
+        self.server.inspections().await?;
+        if self.keys.secrets_key().is_none() && !self.keys.has_next_secrets_key() {
+            self.prepare_secrets_key().await?;
+        }
+        self.finish_encryption(Inspection::is_clean).await
+    }
+
+    async fn rotate_encryption_keys(&mut self) -> Result<(), Error> {
+        if self.keys.secrets_key().is_none() {
+            return Err(Error::NotEncrypted);
+        }
+        let inspections = self.server.inspections().await?;
+        let has_next = self.keys.has_next_secrets_key();
+        if has_next || !inspections.iter().all(|(_, inspection)| inspection.needs_only_current_key()) {
+            (self.done)("an earlier run was interrupted; this one finishes it with the same key");
+        } else {
+            match self.prepare_secrets_key().await {
+                // Only the last step of the earlier run is missing.
+                Err(Error::NoNewKey) if !self.keys.previous_secrets_keys().is_empty() => {}
+                prepared => prepared?,
+            }
+        }
+        self.finish_encryption(Inspection::needs_only_current_key).await
+    }
+
+    async fn prepare_secrets_key(&mut self) -> Result<(), Error> {
+        let own = self.server.pki.newest_own_key()?;
+        match (self.keys.secrets_key(), &own) {
+            (Some((_, true)), None) => Err(Error::NoKeyFile),
+            (Some((id, _)), Some(own)) if id == own.id() => Err(Error::NoNewKey),
+            _ => self.step("all servers can read the new key", |keys| keys.prepare_secrets_key(own.as_ref())).await,
+        }
+    }
+
+    /// The earlier keys go only when every server has looked into its files and `is_erased` holds for it.
+    async fn finish_encryption(&mut self, is_erased: fn(&Inspection) -> bool) -> Result<(), Error> {
+        if self.keys.has_next_secrets_key() {
+            self.step("the new key encrypts", KeySet::switch_secrets_key).await?;
+        }
+        for round in 1..=ROUNDS {
+            match self.encrypt_and_erase(is_erased).await {
+                Err(Error::Store(_) | Error::NotErased(_)) if round < ROUNDS => {}
+                outcome => {
+                    outcome?;
+                    break;
                 }
             }
         }
-        self.step("the new key encrypts", KeySet::switch_secrets_key).await?;
-        self.encrypt_anew().await
+        self.step("the stores have erased their earlier versions", KeySet::retire_secrets_keys).await
     }
 
-    async fn encrypt_anew(&mut self) -> Result<(), Error> {
+    async fn encrypt_and_erase(&self, is_erased: fn(&Inspection) -> bool) -> Result<(), Error> {
         self.server.storage.encrypt_anew().await?;
         (self.done)("all Secrets are encrypted with it");
         self.tell_all(&Message::EraseHistory).await?;
-        self.step("the stores have erased their earlier versions", KeySet::retire_secrets_keys).await
+        let inspections = self.server.inspections().await?.into_iter();
+        let behind: Vec<String> = inspections.filter(|(_, found)| !is_erased(found)).map(|(name, _)| name).collect();
+        if behind.is_empty() { Ok(()) } else { Err(Error::NotErased(behind)) }
     }
 }

@@ -201,6 +201,11 @@ impl Checkpoint {
         *self.database.lock() = None;
     }
 
+    /// The folder of all the member's files.
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     /// Size of the file in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.disk.open(FILE, false).and_then(|file| file.len()).unwrap_or(0)

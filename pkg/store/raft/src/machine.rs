@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::checkpoint::{Changes, Checkpoint, CheckpointError, Loaded, Meta};
-use crate::disk::is_full;
+use crate::disk::{Disk, is_full};
 use crate::types::{Entry, LogId, Membership, Response, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Entries applied under one lock, which blocks readers of the membership and of the applied index.
@@ -140,6 +140,10 @@ impl Machine {
 
     pub(crate) fn checkpoints(&self) -> (u64, u64) {
         (self.shared.checkpoints.load(Ordering::Relaxed), self.shared.checkpoint_failures.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        self.shared.checkpoint.disk()
     }
 
     pub(crate) fn checkpoint_size(&self) -> u64 {

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mvcc::{Operation, Record};
 use pki::SecretKeys;
 
@@ -28,24 +27,30 @@ pub(crate) fn encrypted(record: &Record) -> Option<&[u8]> {
     tail.strip_prefix(b":").filter(|_| head == MARK)
 }
 
+/// The IDs of the keys of all encrypted bodies in raw bytes of the store's files. There, a body follows its length, whose
+/// last byte is zero.
+pub fn key_ids_in(bytes: &[u8]) -> impl Iterator<Item = &str> {
+    memchr::memmem::find_iter(bytes, b"\0sealed:").filter_map(|at| {
+        let rest = &bytes[at + 1 + MARK.len()..];
+        let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        Some(SecretKeys::id_of(rest[digits..].strip_prefix(b":")?)).filter(|id| !id.is_empty())
+    })
+}
+
 impl Encryption {
-    /// The write of a body whose revision belongs at `stamp_at`.
-    pub(crate) fn put(
-        &self,
-        key: &str,
-        body: Bytes,
-        stamp_at: u32,
-        attributes: Bytes,
-    ) -> Result<Operation, pki::Error> {
-        let text = match key.starts_with(self.prefix) {
-            true => self.keys.encrypt(key.as_bytes(), &[&stamp_at.to_le_bytes(), &body]),
-            false => Ok(None),
-        };
-        let (body, stamp_at) = match text? {
-            Some(text) => ([MARK, b":", &text].concat().into(), MARK.len() as u32),
-            None => (body, stamp_at),
-        };
-        Ok(Operation::Put { key: Bytes::copy_from_slice(key.as_bytes()), body, stamp_at, attributes })
+    pub(crate) fn protects(&self, operation: &Operation) -> bool {
+        matches!(operation, Operation::Put { key, .. } if key.starts_with(self.prefix.as_bytes()))
+    }
+
+    /// Encrypts the body of a write, if its object is protected and there is a key.
+    pub(crate) fn seal(&self, operation: &mut Operation) -> Result<(), pki::Error> {
+        if self.protects(operation)
+            && let Operation::Put { key, body, stamp_at, .. } = operation
+            && let Some(text) = self.keys.encrypt(key, &[&stamp_at.to_le_bytes(), body])?
+        {
+            (*body, *stamp_at) = ([MARK, b":", &text].concat().into(), MARK.len() as u32);
+        }
+        Ok(())
     }
 
     /// The object of a record. If that cannot be decrypted, its body is no JSON: clients must get an error, not an empty

@@ -76,6 +76,12 @@ impl Storage {
         self.node().erase_history().await
     }
 
+    /// Shows `visit` the raw bytes of this server's files, in pieces that overlap so that each body is whole in one of
+    /// them. Blocks on the disk.
+    pub fn search_files(&self, visit: impl FnMut(&[u8])) -> std::io::Result<()> {
+        self.node().search_files(visit)
+    }
+
     /// Whether this server is the only one. Then its state is always the newest, and [`Self::read_barrier`] is free.
     pub fn is_alone(&self) -> bool {
         self.node().is_alone()

@@ -30,7 +30,7 @@ mod update;
 mod watch;
 
 pub use attributes::{Attributes, StoredAttributes};
-pub use encryption::Encryption;
+pub use encryption::{Encryption, key_ids_in};
 pub use list::{At, ListOptions, Page, Predicate};
 pub use mvcc::{EventKind, Revision};
 pub use object::{NewObject, StoredObject};

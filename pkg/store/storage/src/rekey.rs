@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use mvcc::{Precondition, Record};
+use mvcc::{Operation, Precondition, Record};
 use pki::SecretKeys;
 
 use crate::encryption::encrypted;
@@ -51,7 +51,12 @@ impl Storage {
         }
         let (head, tail) = record.body_around_stamp();
         let attributes = Bytes::copy_from_slice(record.attributes());
-        let put = self.encryption().put(object.key(), [head, tail].concat().into(), head.len() as u32, attributes)?;
+        let put = Operation::Put {
+            key: record.key_bytes(),
+            body: [head, tail].concat().into(),
+            stamp_at: head.len() as u32,
+            attributes,
+        };
         self.write(Precondition::unchanged(record), put, Vec::new()).await.map(drop)
     }
 }

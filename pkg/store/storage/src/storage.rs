@@ -163,6 +163,8 @@ struct Inner {
     node: Node,
     object_bytes_max: usize,
     encryption: Encryption,
+    /// Shared by the writes of protected objects, from their encryption until their outcome.
+    sealing: tokio::sync::RwLock<()>,
 }
 
 /// An object cannot be encrypted.
@@ -193,7 +195,12 @@ impl Storage {
         node.quota_exempt = config.quota_exempt.into_iter().map(Bytes::from).collect();
         let node = Node::open(node).await?;
         Ok(Self {
-            inner: Arc::new(Inner { node, object_bytes_max: config.object_bytes_max, encryption: config.encryption }),
+            inner: Arc::new(Inner {
+                node,
+                object_bytes_max: config.object_bytes_max,
+                encryption: config.encryption,
+                sealing: tokio::sync::RwLock::default(),
+            }),
         })
     }
 
@@ -203,6 +210,11 @@ impl Storage {
 
     pub(crate) fn encryption(&self) -> &Encryption {
         &self.inner.encryption
+    }
+
+    /// Returns when no write of this server is on its way with a key that was replaced before the call.
+    pub async fn finish_encrypted_writes(&self) {
+        drop(self.inner.sealing.write().await);
     }
 
     fn object(&self, record: Arc<mvcc::Record>) -> StoredObject {
@@ -248,7 +260,13 @@ impl Storage {
         if object.body.len() > limit {
             return Err(StorageError::ObjectTooLarge { bytes: object.body.len(), limit });
         }
-        Ok(self.encryption().put(key, object.body, object.stamp_at, object.attributes.encode())?)
+        let NewObject { body, stamp_at, attributes } = object;
+        Ok(Operation::Put {
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            body,
+            stamp_at,
+            attributes: attributes.encode(),
+        })
     }
 
     /// Performs one operation if its precondition holds, and changes the companions with it if none has changed since
@@ -271,6 +289,12 @@ impl Storage {
             transaction.preconditions.push(precondition);
             transaction.operations.push(operation);
         }
+        let encryption = self.encryption();
+        let _sealing = match transaction.operations.iter().any(|operation| encryption.protects(operation)) {
+            true => Some(self.inner.sealing.read().await),
+            false => None,
+        };
+        transaction.operations.iter_mut().try_for_each(|operation| encryption.seal(operation))?;
         let proposed = self.inner.node.propose(&transaction).await;
         match proposed.map_err(|error| StorageError::from_propose(&error))? {
             mvcc::Outcome::Committed(events) => match events.first() {

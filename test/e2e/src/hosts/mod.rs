@@ -29,6 +29,7 @@ mod power;
 pub mod registry;
 pub mod s3;
 mod scenarios;
+mod secrets;
 mod serving;
 mod settings;
 mod sshd;

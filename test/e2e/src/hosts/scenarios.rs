@@ -26,6 +26,7 @@ pub const CORE: &[(&str, Scenario)] = &[
     ("a_server_loses_its_power", losses::a_server),
     ("bad_joins_are_refused_and_tokens_live_and_end", joining::refusals_and_tokens),
     ("both_address_families_reach_everything", together::dual_stack),
+    ("secrets_are_erased_on_every_server", super::secrets::erased),
     ("a_cluster_is_reset", backup::reset),
     ("a_snapshot_is_restored_anywhere", backup::restored),
     ("pods_outlive_restarts", life::restarts),

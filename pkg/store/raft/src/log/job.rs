@@ -21,6 +21,11 @@ pub(super) enum Job {
         /// The log continues after entries that it never had.
         jump: bool,
     },
+    /// Begins a segment in a file that has never held entries, and recycles none of the earlier ones. Answers with its
+    /// number.
+    BeginClean(oneshot::Sender<io::Result<u64>>),
+    /// Makes sure that the files of the purged segments before this one are gone, also after a power loss.
+    RemoveBefore(u64, oneshot::Sender<io::Result<()>>),
 }
 
 impl Job {
@@ -28,14 +33,20 @@ impl Job {
     pub(super) fn is_lazy(&self) -> bool {
         matches!(self, Self::Purge { unused, jump: false, .. } if unused.is_empty())
     }
-}
 
-impl Job {
+    /// Whether it works on whole files, so that the jobs before it must be on disk.
+    pub(super) fn is_between_frames(&self) -> bool {
+        matches!(self, Self::BeginClean(_) | Self::RemoveBefore(..))
+    }
+
     /// Reports that the job will not be done.
     pub(super) fn refuse(self) {
         match self {
             Job::Append(_, callback) => callback.io_completed(Err(closed())),
-            Job::Vote(_, done) | Job::Truncate(_, done) => {
+            Job::Vote(_, done) | Job::Truncate(_, done) | Job::RemoveBefore(_, done) => {
+                let _ = done.send(Err(closed()));
+            }
+            Job::BeginClean(done) => {
                 let _ = done.send(Err(closed()));
             }
             Job::Purge { .. } => {}
@@ -84,5 +95,7 @@ pub(super) fn add(job: Job, frame: &mut FrameBuilder, completions: &mut Completi
             frame.push(&Record::Purge(log_id));
             completions.unused.extend(unused);
         }
+        // The writer does these between two frames.
+        Job::BeginClean(_) | Job::RemoveBefore(..) => job.refuse(),
     }
 }

@@ -210,12 +210,19 @@ impl LogStore {
         self.shared.state.lock().segments.iter().map(|segment| segment.file.len().unwrap_or(0)).sum()
     }
 
-    /// The next frame begins a segment in a new file, and the earlier ones are not recycled. Returns the lowest number
-    /// that it can have.
-    pub(crate) fn begin_clean_segment(&self) -> u64 {
-        let next = self.shared.state.lock().segments.last().map_or(0, |segment| segment.id) + 1;
-        self.writer.begin_clean_segment();
-        next
+    /// Writes what is queued, and then begins a segment in a new file. The earlier ones are not recycled. Returns its
+    /// number.
+    pub(crate) async fn begin_clean_segment(&self) -> io::Result<u64> {
+        let (done, begun) = oneshot::channel();
+        self.writer.queue(Job::BeginClean(done));
+        begun.await.unwrap_or_else(|_| Err(closed()))
+    }
+
+    /// Returns when the files of the segments before `segment` are gone for good. They must have been purged.
+    pub(crate) async fn remove_before(&self, segment: u64) -> io::Result<()> {
+        let (done, removed) = oneshot::channel();
+        self.writer.queue(Job::RemoveBefore(segment, done));
+        removed.await.unwrap_or_else(|_| Err(closed()))
     }
 
     pub(crate) fn first_segment(&self) -> u64 {
@@ -415,7 +422,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut state = self.shared.state.lock();
         let jump = state.last < Some(log_id);
         let unused = state.purge(log_id);
-        drop(state);
+        // Under the lock, so that the job is in the queue when others see that the segments are gone.
         self.writer.queue(Job::Purge { log_id, unused, jump });
         Ok(())
     }

@@ -51,3 +51,12 @@ fn fill(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
 pub(super) fn recycle(disk: &dyn Disk, id: u64) -> io::Result<()> {
     disk.rename(&name(id), SPARE)
 }
+
+/// Removes the files of all segments before `id`, oldest first. Durable on return.
+pub(super) fn remove_before(disk: &dyn Disk, id: u64) -> io::Result<()> {
+    let mut earlier: Vec<u64> =
+        disk.list()?.iter().filter_map(|name| id_of(name)).filter(|found| *found < id).collect();
+    earlier.sort_unstable();
+    earlier.into_iter().try_for_each(|id| disk.remove(&name(id)))?;
+    disk.sync()
+}

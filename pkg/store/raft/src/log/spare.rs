@@ -53,15 +53,21 @@ impl Spares {
 
     /// Prepares the next spare in the background.
     pub(super) fn prepare_aside(self: &Arc<Self>) {
+        // Before the thread runs, so that `take` waits for it however late that is.
+        if !self.claim() {
+            return;
+        }
         let this = self.clone();
         let spawned = thread::Builder::new().name("log-spare".to_owned()).spawn(move || {
             // The thread inherits the writer's priority, but nobody waits for this file yet.
             let _ = rustix::process::setpriority_process(None, 0);
-            if let Err(error) = this.make(this.bytes) {
+            if let Err(error) = this.make_claimed(this.bytes) {
                 tracing::warn!(%error, "cannot prepare the next log segment; writes will be refused when the current one is full");
             }
         });
         if let Err(error) = spawned {
+            self.state.lock().in_work = false;
+            self.changed.notify_all();
             tracing::debug!(%error, "the next log segment will be created when it is needed");
         }
     }
@@ -105,14 +111,16 @@ impl Spares {
     }
 
     /// Removes the spare, which may be a recycled segment, and recycles none before `segment`.
-    pub(super) fn discard_before(&self, segment: u64) {
+    pub(super) fn discard_before(&self, segment: u64) -> io::Result<()> {
         let mut state = self.state.lock();
         while state.in_work {
             self.changed.wait(&mut state);
         }
         (state.ready, state.recycled_from) = (None, segment);
-        // There may be none.
-        let _ = self.disk.remove(segment::SPARE);
+        match self.disk.remove(segment::SPARE) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Returns when no file is being prepared.
@@ -124,13 +132,16 @@ impl Spares {
     }
 
     fn make(&self, bytes: u64) -> io::Result<()> {
-        {
-            let mut state = self.state.lock();
-            if state.ready.is_some() || state.in_work {
-                return Ok(());
-            }
-            state.in_work = true;
-        }
+        if self.claim() { self.make_claimed(bytes) } else { Ok(()) }
+    }
+
+    /// Returns true if a spare is needed and the caller is now the one to make it.
+    fn claim(&self) -> bool {
+        let mut state = self.state.lock();
+        state.ready.is_none() && !std::mem::replace(&mut state.in_work, true)
+    }
+
+    fn make_claimed(&self, bytes: u64) -> io::Result<()> {
         let made = segment::prepare_spare(&*self.disk, bytes);
         let mut state = self.state.lock();
         state.in_work = false;

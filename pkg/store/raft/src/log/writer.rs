@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -42,8 +42,6 @@ struct Queue {
     failure: watch::Sender<Option<(io::ErrorKind, String)>>,
     /// Free bytes in the current segment.
     remaining: AtomicU64,
-    /// The next frame goes into a file that has never held entries.
-    wants_clean_segment: AtomicBool,
     /// Since when a frame is being written.
     writing: Mutex<Option<Instant>>,
 }
@@ -91,10 +89,6 @@ impl Writer {
         if wake {
             self.queue.changed.notify_one();
         }
-    }
-
-    pub(super) fn begin_clean_segment(&self) {
-        self.queue.wants_clean_segment.store(true, Ordering::Release);
     }
 
     pub(super) fn admit(&self, bytes: u64) -> Result<(), String> {
@@ -180,13 +174,32 @@ impl Run {
 
     /// Returns false if the log is closed before everything was written.
     fn write_all(&mut self, mut jobs: VecDeque<Job>) -> bool {
-        while !jobs.is_empty() {
-            if !self.write_some(&mut jobs) {
-                jobs.into_iter().for_each(Job::refuse);
-                return false;
+        while let Some(job) = jobs.pop_front() {
+            match job {
+                Job::BeginClean(done) => drop(done.send(self.begin_clean_segment())),
+                Job::RemoveBefore(id, done) => drop(done.send(segment::remove_before(&*self.disk, id))),
+                job => {
+                    jobs.push_front(job);
+                    if !self.write_some(&mut jobs) {
+                        jobs.into_iter().for_each(Job::refuse);
+                        return false;
+                    }
+                }
             }
         }
         true
+    }
+
+    /// If there is no space for the new file, the log goes on in its current segment.
+    fn begin_clean_segment(&mut self) -> io::Result<u64> {
+        if self.begun.is_some() {
+            self.begin_segment(0)?;
+        }
+        let id = self.position.next_segment;
+        self.spares.discard_before(id)?;
+        self.begin_segment(0)?;
+        self.publish_remaining();
+        Ok(id)
     }
 
     /// Waits for jobs; `None` when none are left and the log is closed.
@@ -216,7 +229,7 @@ impl Run {
         let mut completions = Completions::default();
         while let Some(job) = jobs.pop_front() {
             // A truncation starts a new frame, because the entries of a frame must be one ascending run.
-            if matches!(job, Job::Truncate(..)) && completions.entries.is_some() {
+            if job.is_between_frames() || matches!(job, Job::Truncate(..)) && completions.entries.is_some() {
                 jobs.push_front(job);
                 break;
             }
@@ -302,12 +315,7 @@ impl Run {
     fn write(&mut self, frame: &mut Option<FrameBuilder>, bytes: &mut Vec<u8>) -> io::Result<u64> {
         if let Some(builder) = frame.as_ref() {
             let size = (builder.len() as u64).next_multiple_of(8);
-            if self.queue.wants_clean_segment.swap(false, Ordering::AcqRel) {
-                self.spares.discard_before(self.position.next_segment);
-                // The segment counts as full, also in further attempts.
-                self.capacity = 0;
-            }
-            if self.position.offset.is_none_or(|offset| offset + size > self.capacity) {
+            if self.begun.is_some() || self.position.offset.is_none_or(|offset| offset + size > self.capacity) {
                 self.begin_segment(size)?;
             }
         }

@@ -7,6 +7,7 @@ mod damage;
 mod disk_full;
 mod disk_stuck;
 mod dropped_calls;
+mod erase;
 mod failover;
 mod follower;
 mod group;

@@ -28,6 +28,8 @@ struct Stall {
     on: Mutex<bool>,
     /// The least duration of a sync.
     delay: Mutex<std::time::Duration>,
+    /// The same for the spare log file alone. On a real disk, it is by far the largest write.
+    spare_delay: Mutex<std::time::Duration>,
     changed: Condvar,
 }
 
@@ -99,6 +101,10 @@ impl SimDisk {
 
     pub(super) fn slow_down(&self, delay: std::time::Duration) {
         *self.stall.delay.lock() = delay;
+    }
+
+    pub(super) fn slow_down_spares(&self, delay: std::time::Duration) {
+        *self.stall.spare_delay.lock() = delay;
     }
 
     /// Loses power at the n-th operation from now.
@@ -372,7 +378,8 @@ impl DiskFile for SimFile {
             self.stall.changed.wait(&mut stalled);
         }
         drop(stalled);
-        let delay = *self.stall.delay.lock();
+        let is_spare = self.inner.lock().names.get("spare.log.new") == Some(&self.file);
+        let delay = *if is_spare { &self.stall.spare_delay } else { &self.stall.delay }.lock();
         std::thread::sleep(delay);
         let error = match step(&self.inner, &self.power) {
             Ok(mut inner) => {

@@ -1,0 +1,152 @@
+//! Judges the servers' reports on the encryption of Secrets. It claims only what every server has checked.
+
+use crate::{Inspection, Report, ServerReport};
+
+const FINISH: &str = "`coracle secrets-encrypt enable` finishes the work.";
+
+/// The result of a check of all servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Finding {
+    pub notes: Vec<String>,
+    /// If there is one, the check has failed.
+    pub problems: Vec<String>,
+}
+
+impl Report {
+    pub fn encryption(&self) -> Finding {
+        let mut finding = Finding::default();
+        let mut answered = Vec::new();
+        for (name, server) in &self.servers {
+            match server {
+                Ok(server) => answered.push((name.as_str(), server)),
+                Err(error) => finding.problems.push(format!("Not checked: {error}.")),
+            }
+        }
+        let has_next = |server: &ServerReport| inspection(server).is_some_and(|found| found.has_next_key);
+        if answered.iter().all(|(_, server)| server.secrets_key.is_none() && !has_next(server)) {
+            finding.notes.push("Secrets are not encrypted. `coracle secrets-encrypt enable` turns that on.".to_owned());
+            return finding;
+        }
+        if self.progress.as_ref().is_some_and(|progress| progress.is_running) {
+            finding.problems.push("A command is replacing keys. Ask again when it has finished.".to_owned());
+            return finding;
+        }
+        finding.problems.extend(answered.iter().filter_map(|(name, server)| unchecked(name, server)));
+        let unfinished = unfinished(&answered);
+        if !unfinished.is_empty() {
+            finding.problems.extend(unfinished.into_iter().chain([FINISH.to_owned()]));
+        }
+        if finding.problems.is_empty() {
+            finding.notes.push("All Secrets are encrypted.".to_owned());
+        }
+        finding.notes.extend(answered.iter().flat_map(|(name, server)| leftovers(name, server)));
+        finding
+    }
+}
+
+fn inspection(server: &ServerReport) -> Option<&Inspection> {
+    server.inspection.as_ref()?.as_ref().ok()
+}
+
+fn unchecked(name: &str, server: &ServerReport) -> Option<String> {
+    match &server.inspection {
+        Some(Ok(_)) => None,
+        Some(Err(error)) => Some(format!("The store's files were not checked: {error}.")),
+        None => Some(format!(
+            "The store's files of {name} were not checked: the server that answers runs an earlier version of Coracle."
+        )),
+    }
+}
+
+fn unfinished(servers: &[(&str, &ServerReport)]) -> Vec<String> {
+    let mut problems = Vec::new();
+    if servers.windows(2).any(|pair| pair[0].1.secrets_key != pair[1].1.secrets_key) {
+        problems.push("The servers encrypt with different keys.".to_owned());
+    }
+    let mut report = |text: &str, holds: &dyn Fn(&ServerReport) -> bool| {
+        let names: Vec<&str> = servers.iter().filter(|(_, server)| holds(server)).map(|(name, _)| *name).collect();
+        if !names.is_empty() {
+            problems.push(format!("{text} on {}.", names.join(", ")));
+        }
+    };
+    report("Some Secrets do not have the current key", &|server| {
+        server.secrets.keys().any(|id| Some(id) != server.secrets_key.as_ref())
+    });
+    let found = |holds: fn(&Inspection) -> bool| move |server: &ServerReport| inspection(server).is_some_and(holds);
+    report("The store's files still have Secrets in plain text", &found(|found| found.has_plain_text));
+    report("The store's files still have Secrets with an earlier key", &found(|found| found.has_earlier_versions));
+    report("A new key is not in use yet", &found(|found| found.has_next_key));
+    // Version 0.2.0 kept one after a complete rotation.
+    report("Several earlier keys remain", &found(|found| found.previous_keys.len() > 1));
+    problems
+}
+
+/// Things that the administrator should know of, although no command has failed.
+fn leftovers(name: &str, server: &ServerReport) -> Vec<String> {
+    let Some(found) = inspection(server) else { return Vec::new() };
+    let unused =
+        found.previous_keys.first().filter(|_| found.previous_keys.len() == 1 && found.needs_only_current_key());
+    let key = unused.map(|id| {
+        format!(
+            "{name} still has the earlier key {id}, which no Secret needs. `coracle secrets-encrypt enable` removes it."
+        )
+    });
+    let folders = found.old_folders.iter().map(|folder| {
+        format!(
+            "{name} has an earlier store in {}, which was not checked. Delete it if you do not need it.",
+            folder.display()
+        )
+    });
+    key.into_iter().chain(folders).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn clean() -> ServerReport {
+        ServerReport {
+            secrets_key: Some("new".to_owned()),
+            secrets: [("new".to_owned(), 3)].into(),
+            inspection: Some(Ok(Inspection::default())),
+            ..ServerReport::default()
+        }
+    }
+
+    fn inspected(inspection: Inspection) -> ServerReport {
+        ServerReport { inspection: Some(Ok(inspection)), ..clean() }
+    }
+
+    fn beside_a_clean_one(other: Result<ServerReport, String>) -> Finding {
+        Report { servers: vec![("a".to_owned(), Ok(clean())), ("b".to_owned(), other)], progress: None }.encryption()
+    }
+
+    #[test]
+    fn one_server_that_is_behind_or_unchecked_fails_the_status() {
+        let nothing = Inspection::default;
+        for (other, expected) in [
+            (Err("server b: it does not answer".to_owned()), "Not checked: server b: it does not answer."),
+            (Ok(ServerReport { inspection: Some(Err("server b: too old".to_owned())), ..clean() }), "b: too old"),
+            (Ok(ServerReport { inspection: None, ..clean() }), "files of b were not checked"),
+            (Ok(ServerReport { secrets_key: None, ..clean() }), "different keys"),
+            (Ok(ServerReport { secrets: [(String::new(), 1)].into(), ..clean() }), "the current key on b."),
+            (Ok(inspected(Inspection { has_plain_text: true, ..nothing() })), "in plain text on b."),
+            (Ok(inspected(Inspection { has_earlier_versions: true, ..nothing() })), "an earlier key on b."),
+            (Ok(inspected(Inspection { has_next_key: true, ..nothing() })), "not in use yet on b."),
+            (Ok(inspected(Inspection { previous_keys: vec![String::new(); 2], ..nothing() })), "keys remain on b."),
+        ] {
+            let finding = beside_a_clean_one(other);
+            assert!(finding.problems[0].contains(expected) && finding.notes.is_empty(), "{expected}: {finding:?}");
+        }
+    }
+
+    #[test]
+    fn an_unused_key_and_an_old_folder_are_mentioned() {
+        assert_eq!(beside_a_clean_one(Ok(clean())).notes, ["All Secrets are encrypted."]);
+        let (previous_keys, old_folders) = (vec!["old".to_owned()], vec!["/data/server-old-1".into()]);
+        let Finding { notes, problems } =
+            beside_a_clean_one(Ok(inspected(Inspection { previous_keys, old_folders, ..Inspection::default() })));
+        assert!(problems.is_empty(), "{problems:?}");
+        assert!(notes[1].contains("earlier key old") && notes[2].contains("/data/server-old-1"), "{notes:?}");
+    }
+}
