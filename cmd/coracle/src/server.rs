@@ -180,8 +180,9 @@ impl Running<'_> {
             ready.await?;
         }
         self.start_loops(snapshots)?;
-        self.keys.admin.get_or_init(|| self.admin.clone());
         self.storage.set_unready(None);
+        // From here on, `/readyz` passes.
+        self.keys.admin.get_or_init(|| self.admin.clone());
         service::notify("READY=1");
         Ok(())
     }

@@ -175,8 +175,8 @@ impl Joining for JoinApi {
         members.into_iter().filter(|(_, reachable)| !reachable).map(|(member, _)| member.name).collect()
     }
 
-    fn knows_tokens(&self) -> bool {
-        self.secret(join_token::SECRET).is_some()
+    fn has_started(&self) -> bool {
+        self.keys.admin.get().is_some()
     }
 
     async fn store(&self) -> ApiResult<Value> {

@@ -35,6 +35,7 @@ async fn run_checks(context: &Context<'_>, endpoint: &str) -> Vec<(&'static str,
     if endpoint != "livez" {
         checks.push(("etcd", store(context).await));
         checks.push(("poststarthook/rbac/bootstrap-roles", started(context)));
+        checks.push(("poststarthook/start-coracle", process_started(context)));
     }
     if endpoint == "readyz" {
         checks.push(("shutdown", running(context)));
@@ -107,6 +108,11 @@ async fn with_missing(context: &Context<'_>, response: Response) -> Response {
 
 fn started(context: &Context<'_>) -> Result<(), String> {
     if context.server.readiness.is_started() { Ok(()) } else { Err("not finished".to_owned()) }
+}
+
+fn process_started(context: &Context<'_>) -> Result<(), String> {
+    let has_started = context.server.config.joining.as_ref().is_none_or(|joining| joining.has_started());
+    if has_started { Ok(()) } else { Err("not finished".to_owned()) }
 }
 
 fn running(context: &Context<'_>) -> Result<(), String> {

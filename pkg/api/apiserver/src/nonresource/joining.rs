@@ -41,7 +41,7 @@ pub fn not_yet(server: &State, parts: &Parts) -> Option<ApiError> {
     let asks_for_servers = path == SERVERS_PATH || server_name(path).is_some();
     let of_joiners = matches!(path, AUTHORITY_PATH | CONFIG_PATH) || (asks_for_servers && parts.method == Method::POST);
     let joining = server.config.joining.as_ref().filter(|_| of_joiners)?;
-    if server.readiness.is_started() && joining.knows_tokens() {
+    if server.readiness.is_started() && joining.has_started() {
         return None;
     }
     let again = Details { retry_after_seconds: 1, ..Details::default() };

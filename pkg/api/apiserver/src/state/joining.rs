@@ -30,8 +30,8 @@ pub trait Joining: Send + Sync {
     /// Names of servers that do not respond, if there is no majority.
     async fn missing(&self) -> Vec<String>;
 
-    /// Whether join tokens are stored yet. They are written at the end of the cluster's first start.
-    fn knows_tokens(&self) -> bool;
+    /// Whether the process has finished its start: the join tokens are stored, and all commands work.
+    fn has_started(&self) -> bool;
 
     /// Removes the server `name` from the members.
     async fn remove(&self, name: &str) -> ApiResult<Value>;

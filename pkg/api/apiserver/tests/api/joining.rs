@@ -40,6 +40,17 @@ async fn anonymous_clients_can_only_read_the_authority() {
 }
 
 #[tokio::test]
+async fn a_server_is_ready_only_when_its_process_has_started() {
+    let api = Api::start().await;
+    for (has_started, code) in [(false, 500), (true, 200)] {
+        api.process_has_started.store(has_started, std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(api.get("/readyz").await.code, code);
+        assert_eq!(api.get("/healthz").await.code, code);
+        assert_eq!(api.get("/livez").await.code, 200);
+    }
+}
+
+#[tokio::test]
 async fn joining_machines_are_told_to_retry_during_startup() {
     let api = Api::unstarted(|_| {}).await;
     let nobody = api.as_user(UserInfo::anonymous());

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use apimachinery::UserInfo;
@@ -26,6 +27,8 @@ use tower::Service as _;
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 pub struct Api {
+    /// Whether the process around the server has finished its start.
+    pub process_has_started: Arc<AtomicBool>,
     pub server: Server,
     pub pki: Pki,
     pub user: UserInfo,
@@ -34,12 +37,15 @@ pub struct Api {
 }
 
 /// Replaces the process around the server: responses repeat the request.
-struct FakeHost(String);
+struct FakeHost {
+    authority: String,
+    has_started: Arc<AtomicBool>,
+}
 
 #[async_trait::async_trait]
 impl apiserver::Joining for FakeHost {
     fn authority(&self) -> String {
-        self.0.clone()
+        self.authority.clone()
     }
 
     fn config(&self) -> Value {
@@ -66,8 +72,8 @@ impl apiserver::Joining for FakeHost {
         Ok(serde_json::json!({ "kind": "store" }))
     }
 
-    fn knows_tokens(&self) -> bool {
-        true
+    fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Relaxed)
     }
 
     fn store_problem(&self) -> Option<String> {
@@ -220,6 +226,7 @@ impl Api {
         let outbound = apiserver::Outbound::new(registry.clone(), kubelet_tls.clone(), false);
         let admission =
             Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()).unwrap());
+        let process_has_started = Arc::new(AtomicBool::new(true));
         let config = Config {
             registry,
             authenticator: Arc::new(authenticator),
@@ -240,17 +247,21 @@ impl Api {
             service_address,
             name: "server".to_owned(),
             one_of_several: false,
-            joining: Some(Arc::new(FakeHost(pki.server_ca().cert_pem()))),
+            joining: Some(Arc::new(FakeHost {
+                authority: pki.server_ca().cert_pem(),
+                has_started: process_has_started.clone(),
+            })),
             snapshots: Some(Arc::new(FakeSnapshots)),
         };
         let front = pki.authority(pki::Ca::RequestHeader).issue_client("system:auth-proxy", &[]).unwrap();
         let server = Server::new(config, shutdown.clone()).fronting(pki::Identity::new(&front).unwrap());
-        Self { server, pki, user: masters, shutdown, _dir: dir }
+        Self { process_has_started, server, pki, user: masters, shutdown, _dir: dir }
     }
 
     /// The same server with another user.
     pub fn as_user(&self, user: UserInfo) -> Self {
         Self {
+            process_has_started: self.process_has_started.clone(),
             server: self.server.clone(),
             pki: self.pki.clone(),
             user,
