@@ -16,7 +16,7 @@ use crate::running::{CONFIG, Server, coracle, get};
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 
 /// The archives in `test/released`.
-const RELEASES: [&str; 2] = ["v1.tar.zst", "v1-93dd8ba.tar.zst"];
+const RELEASES: [&str; 3] = ["v1.tar.zst", "v1-93dd8ba.tar.zst", "v1-b1f8eaa6.tar.zst"];
 
 /// Unpacks the files of a release.
 pub fn unpacked(release: &str) -> TempDir {
@@ -85,6 +85,13 @@ fn is_default(object: &Value) -> bool {
     object["metadata"]["labels"]["kubernetes.io/bootstrapping"] == "rbac-defaults"
 }
 
+/// A server without a scheduler and controllers removes the Services for their metrics, some time after its start.
+fn is_for_metrics(object: &Value) -> bool {
+    let name = name_of(object);
+    let is_named = ["kube-system/kube-scheduler", "kube-system/kube-controller-manager"].map(|end| name.ends_with(end));
+    (object["kind"] == "Service" || object["kind"] == "Endpoints") && is_named.contains(&true)
+}
+
 /// Default and aggregated roles gain rules with newer versions; they must keep their old ones.
 fn without_new_rules(old: &mut Value, new: &mut Value) {
     if old["kind"] != "ClusterRole" || (old["aggregationRule"].is_null() && !is_default(old)) {
@@ -105,7 +112,7 @@ async fn assert_same_objects(folder: &Path, data: &Path) {
     let client = server.client(folder).await;
     let mut found = answered(&client, &sample).await;
     let mut differences = Vec::new();
-    for mut old in sample {
+    for mut old in sample.into_iter().filter(|object| !is_for_metrics(object)) {
         let name = name_of(&old);
         let Some(mut new) = found.remove(&name) else {
             differences.push(format!("{name} is gone"));
@@ -122,7 +129,7 @@ async fn assert_same_objects(folder: &Path, data: &Path) {
     }
     // Newer versions add roles and a ConfigMap of their own.
     let is_own = |object: &Value| is_default(object) || object["metadata"]["name"].as_str() == Some(TRACKING);
-    found.retain(|_, object| !is_own(object));
+    found.retain(|_, object| !is_own(object) && !is_for_metrics(object));
     differences.extend(found.keys().map(|name| format!("{name} is new")));
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
