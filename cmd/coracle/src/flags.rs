@@ -68,7 +68,7 @@ pub enum Command {
     SecretsEncrypt(keys::SecretsArguments),
     /// Import and list the images of this node
     Image(images::ImageArguments),
-    /// Save, list, delete, restore and export snapshots of the cluster
+    /// Save, list, delete, restore, test and export snapshots of the cluster
     #[command(alias = "etcd-snapshot")]
     Snapshot(SnapshotArguments),
     /// Run only the scheduler, against any API server

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
+use backup::lineage::Replaced;
 use backup::{Archive, restore};
 use clap::Parser as _;
 use component_base::clock::{Clock as _, SystemClock};
@@ -35,16 +36,21 @@ impl Steps {
 
 pub fn restore_snapshot(path: &Path, data_dir: &Path) -> anyhow::Result<()> {
     let steps = Steps::begin();
-    restore_archive((path, restore::open(path)?), data_dir, steps)
+    restore_archive((path, restore::open(path)?), None, data_dir, steps)
 }
 
 /// `steps` began before the snapshot was read.
-pub fn restore_archive((path, archive): (&Path, Archive), data_dir: &Path, mut steps: Steps) -> anyhow::Result<()> {
+pub fn restore_archive(
+    (path, archive): (&Path, Archive),
+    replaces: Option<Vec<Replaced>>,
+    data_dir: &Path,
+    mut steps: Steps,
+) -> anyhow::Result<()> {
     let header = archive.header.clone();
     println!("Restoring {}, saved {} on {:?}.", path.display(), format_time(header.created), header.node);
     steps.done(&format!("checked the snapshot, {} objects at revision {}", header.objects, header.revision));
     let now = SystemClock.wall().as_secs();
-    let restored = restore::restore((path, archive), data_dir, now, &mut |what| steps.done(&what))?;
+    let restored = restore::restore((path, archive), replaces, data_dir, now, &mut |what| steps.done(&what))?;
     let aside = describe_aside(restored.aside.as_ref());
     steps.done(&format!("put it into {}{aside}", data_dir.join("server").display()));
     steps.end();

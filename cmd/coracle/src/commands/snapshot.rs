@@ -1,5 +1,7 @@
 //! `coracle snapshot`: over the API if the server runs, otherwise directly in its folder.
 
+mod drill;
+mod lines;
 mod source;
 
 use std::fmt::Write as _;
@@ -16,7 +18,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use offsite::Bucket;
 use serde_json::{Value, json};
 
-use self::source::{name_in, open_bucket};
+use self::source::{Source, name_in, open_bucket};
 use crate::commands::admin;
 use crate::commands::restore::{Steps, format_time, restore_archive};
 use crate::flags::joining::AdminOptions;
@@ -34,16 +36,19 @@ pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
         }
         SnapshotCommand::Restore(source) => {
             let steps = Steps::begin();
-            let (path, archive) = source::read(&source, &snapshots.folder()).await?;
-            restore_archive((&path, archive), &snapshots.0.data_dir, steps)
+            let Source { path, archive, replaces } = source::read_and_warn(&source, &snapshots.folder()).await?;
+            restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
         }
         SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
-            let (_, archive) = source::read(&source, &snapshots.folder()).await?;
+            let archive = source::read_and_warn(&source, &snapshots.folder()).await?.archive;
             let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
             let export = export::export(&archive.state, keys, namespace.as_deref())?;
             export.notes.iter().for_each(|note| eprintln!("note: {note}"));
             Ok(std::io::Write::write_all(&mut std::io::stdout(), export.yaml.as_bytes())?)
         }
+        SnapshotCommand::Drill(options) => drill::run(options, &snapshots.folder()).await,
+        SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
+        SnapshotCommand::Choose { line, bucket } => lines::choose(&source::require_bucket(&bucket)?, line).await,
         SnapshotCommand::Keygen { file } => source::create_key(&file),
     }
 }
@@ -164,11 +169,11 @@ impl ServerSnapshots {
         };
         deleted.iter().for_each(|name| println!("snapshot {name:?} deleted"));
         let Some(bucket) = bucket else { return Ok(()) };
-        let node = match self.request("GET", PATH, &Value::Null).await? {
-            Some(answer) => answer["node"].as_str().unwrap_or_default().to_owned(),
-            None => node_name(self.0.node_name.as_deref())?,
+        let (node, cluster) = match self.request("GET", PATH, &Value::Null).await? {
+            Some(answer) => (answer["node"].as_str().unwrap_or_default().to_owned(), answer["cluster"].as_u64()),
+            None => (node_name(self.0.node_name.as_deref())?, None),
         };
-        for name in bucket.prune(name, &node, keep).await? {
+        for name in bucket.prune(cluster, name, &node, keep).await? {
             println!("snapshot {:?} deleted", bucket.location(&name));
         }
         Ok(())

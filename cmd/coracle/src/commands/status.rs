@@ -3,9 +3,10 @@
 mod report;
 
 use anyhow::{anyhow, bail};
+use apiserver::snapshots::{CHECK, PATH};
 use auth::bootstrap::joining::{SERVERS_PATH, STORE_PATH};
 use client::raw;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::commands::admin;
 use crate::flags::joining::AdminOptions;
@@ -18,7 +19,7 @@ pub async fn run(options: &StatusOptions) -> anyhow::Result<()> {
     // This comes first: a ready server has every acknowledged write, and the others are then compared with it.
     let ready = raw::get(&admin::connect(admin).await?, "/readyz").await.is_ok();
     let (servers, store) = tokio::try_join!(admin::get(admin, SERVERS_PATH), admin::get(admin, STORE_PATH))?;
-    let report = Report::new(&servers, &store, ready);
+    let report = Report::new(&servers, &store, ready).with_backups(check_backups(admin).await?);
     match options.output {
         Form::Table => print!("{report}"),
         Form::Json => println!("{}", serde_json::to_string_pretty(&report)?),
@@ -27,6 +28,18 @@ pub async fn run(options: &StatusOptions) -> anyhow::Result<()> {
         bail!("{}", report.problems.join("; "));
     }
     Ok(())
+}
+
+/// Null if the server has no bucket, or cannot be asked: it has an earlier version, or the user is no administrator. The
+/// leader's last check then stands.
+async fn check_backups(admin: &AdminOptions) -> anyhow::Result<Value> {
+    match raw::send(&admin::connect(admin).await?, "GET", &format!("{PATH}/{CHECK}"), &Value::Null).await {
+        Err(kube::Error::Api(status)) if matches!(status.code, 403..=405) => Ok(Value::Null),
+        Err(error) => {
+            Ok(json!({ "problems": [format!("the backups cannot be checked: {}", raw::root_cause(&error))] }))
+        }
+        Ok(verdict) => Ok(verdict),
+    }
 }
 
 /// The same report of a ready server, as JSON.

@@ -7,7 +7,8 @@ use anyhow::{Context as _, bail};
 use apimachinery::text::read_settings;
 use clap::Args;
 use jiff::Timestamp;
-use offsite::{Bucket, Offsite, Recipient, RecoveryKey};
+use offsite::lines::Id;
+use offsite::{Bucket, Lookup, Offsite, Recipient, RecoveryKey};
 
 use super::parse_duration;
 
@@ -33,6 +34,9 @@ pub struct BucketOptions {
     /// Name of the bucket
     #[arg(long, alias = "s3-bucket", value_name = "NAME")]
     etcd_s3_bucket: Option<String>,
+    /// Where requests name the bucket: dns (BUCKET.HOST), path (HOST/BUCKET), or auto, which is path except at Alibaba Cloud
+    #[arg(long, alias = "s3-bucket-lookup-type", value_name = "TYPE", default_value = "auto")]
+    etcd_s3_bucket_lookup_type: Lookup,
     /// Folder in the bucket; each cluster needs its own
     #[arg(long, alias = "s3-folder", value_name = "PATH")]
     etcd_s3_folder: Option<String>,
@@ -74,6 +78,7 @@ impl BucketOptions {
         let settings = offsite::Settings {
             endpoint: self.etcd_s3_endpoint.clone(),
             bucket: needed(&self.etcd_s3_bucket, "bucket")?,
+            lookup: self.etcd_s3_bucket_lookup_type,
             folder: self.etcd_s3_folder.clone().unwrap_or_default(),
             region: self.etcd_s3_region.clone(),
             access_key: needed(&self.etcd_s3_access_key, "access-key")?,
@@ -146,7 +151,12 @@ impl OffsiteOptions {
                 "--etcd-s3 needs --snapshot-recipient, because snapshots have the cluster's keys; run `coracle snapshot keygen FILE` to create a key"
             );
         }
-        Ok(Some(Offsite { bucket, recipients: self.snapshot_recipient.clone().into() }))
+        Ok(Some(Offsite::new(bucket, self.snapshot_recipient.clone().into())))
+    }
+
+    /// The time between the leader's checks of the bucket: a minute, or less if the log archive is faster than usual.
+    pub fn check_interval(&self) -> Duration {
+        self.log_archive_interval.saturating_mul(4).clamp(Duration::from_secs(4), Duration::from_secs(60))
     }
 }
 
@@ -159,6 +169,9 @@ pub struct SourceOptions {
     /// Take the state of a moment from the log archive: a time such as 2030-01-31T14:05:09Z, or latest
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub to: Option<Moment>,
+    /// With --to: take this line from `coracle snapshot lines`, if the bucket has several
+    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    pub line: Option<Id>,
     /// File with the secret key of the bucket's backups
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use apimachinery::cron::{CronError, Schedule};
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
+use offsite::lines::Id;
 
 use super::offsite::{BucketOptions, SourceOptions};
 
@@ -137,11 +138,46 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         source: SourceOptions,
     },
+    /// Try a restore from the bucket in a scratch folder, and check the result; changes neither cluster nor bucket
+    #[command(mut_arg("file", |file| file.required_unless_present(clap::builder::Resettable::Reset)))]
+    Drill(DrillOptions),
+    /// List the lines of backups in the bucket; each restore or reset begins one
+    Lines {
+        /// Output format
+        #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
+        output: Output,
+        #[command(flatten)]
+        bucket: BucketOptions,
+    },
+    /// Make restores take this line of backups from now on, if the bucket has several; deletes nothing
+    Choose {
+        /// ID from `coracle snapshot lines`
+        #[arg(value_name = "ID")]
+        line: Id,
+        #[command(flatten)]
+        bucket: BucketOptions,
+    },
     /// Create a recovery key for backups in a bucket, and print its public part
     Keygen {
         /// New file for the secret key
         file: PathBuf,
     },
+}
+
+/// Without a snapshot or a time, a drill takes `--to latest`.
+#[derive(Clone, Debug, Args)]
+pub struct DrillOptions {
+    /// Output format
+    #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
+    pub output: Output,
+    /// Leave the restored data in this new folder, for `coracle server --data-dir`
+    #[arg(long, value_name = "DIR")]
+    pub keep: Option<PathBuf>,
+    /// The servers' file with keys for Secrets, if they have one
+    #[arg(long, value_name = "FILE")]
+    pub secrets_encryption_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub source: SourceOptions,
 }
 
 /// Output formats of lists.

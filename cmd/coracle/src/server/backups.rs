@@ -36,17 +36,26 @@ pub fn start(
         retention: flags.snapshot_retention,
     };
     if let Some(offsite) = offsite.clone().filter(|_| sending.log_archive) {
-        let (interval, retention) = (sending.log_archive_interval, sending.log_archive_retention);
-        let archiver = Archiver { offsite, keeper: keeper.clone(), interval, retention, report: report.clone() };
+        let (interval, report) = (sending.log_archive_interval, report.clone());
+        let archiver = Archiver { offsite, keeper: keeper.clone(), interval, report };
         let stop = archive_stop.clone();
         archive_stop.spawn(async move { archiver.run(&stop).await });
     }
-    if let Some(offsite) = offsite.filter(|_| !flags.disable_snapshots) {
-        let (keeper, schedule) = (keeper.clone(), schedule.clone());
-        let retention = sending.etcd_s3_retention.unwrap_or(flags.snapshot_retention);
-        let uploader = Uploader { offsite, keeper, schedule, retention, report: report.clone() };
+    if let Some(offsite) = offsite {
+        let uploader = Uploader {
+            offsite,
+            keeper: keeper.clone(),
+            schedule: schedule.clone(),
+            is_scheduled: !flags.disable_snapshots,
+            retention: sending.etcd_s3_retention.unwrap_or(flags.snapshot_retention),
+            log_retention: sending.log_archive.then_some(sending.log_archive_retention),
+            check_interval: sending.check_interval(),
+            report: report.clone(),
+        };
         until(shutdown, async move { uploader.run().await });
     }
+    let storage = keeper.storage().clone();
+    until(shutdown, async move { backup::lineage::share(&storage).await });
     let (mut problems, storage) = (keeper.health().problems(), keeper.storage().clone());
     problems.mark_changed();
     until(shutdown, async move {

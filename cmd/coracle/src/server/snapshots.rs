@@ -29,6 +29,7 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
         folder: keeper::snapshot_folder(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
         node: context.node_name.clone(),
         settings: options.shared_settings(),
+        uploads: options.offsite.bucket.etcd_s3,
     })
 }
 
@@ -61,7 +62,13 @@ fn api_error(error: backup::Error) -> ApiError {
 impl Snapshots for SnapshotApi {
     async fn list(&self) -> ApiResult<Value> {
         let listed = self.0.list().await.map_err(api_error)?;
-        Ok(json!({ "node": self.0.node(), "folder": self.0.folder(), "snapshots": listed }))
+        let cluster = self.0.storage().cluster_id();
+        Ok(json!({ "node": self.0.node(), "cluster": cluster, "folder": self.0.folder(), "snapshots": listed }))
+    }
+
+    async fn check(&self) -> Value {
+        let Some(offsite) = &self.1 else { return Value::Null };
+        json!(offsite.check(&self.0).await)
     }
 
     async fn save(&self, request: &Value) -> ApiResult<Progress> {
@@ -72,9 +79,13 @@ impl Snapshots for SnapshotApi {
         let task = tokio::spawn(async move {
             let saved = keeper.save(&request.name, watched).await.map_err(api_error)?;
             let Some(offsite) = offsite else { return Ok((saved, None)) };
-            let failed = |error| ApiError::internal(format!("{} is saved, but not uploaded: {error}", saved.name));
-            offsite.upload(keeper.folder(), &saved).await.map_err(failed)?;
-            let location = offsite.bucket.location(&saved.name);
+            let failed = |error| {
+                let name = &saved.name;
+                ApiError::service_unavailable(format!(
+                    "{name} is saved, but not uploaded yet; the server keeps trying: {error}"
+                ))
+            };
+            let location = offsite.bucket.location(&offsite.upload(&keeper, &saved).await.map_err(failed)?);
             Ok((saved, Some(location)))
         });
         let place = json!({ "node": self.0.node(), "folder": self.0.folder() });

@@ -42,6 +42,12 @@ pub enum Error {
         .0.display()
     )]
     Mounted(PathBuf),
+    /// The folder for a drill has files.
+    #[error("{} is not empty; a drill needs a new folder", .0.display())]
+    NotEmpty(PathBuf),
+    /// The running store refused a write.
+    #[error("cannot record the cluster's lineage: {0}")]
+    Lineage(#[from] storage::StorageError),
     /// A task panicked.
     #[error("{0}")]
     Task(#[from] tokio::task::JoinError),

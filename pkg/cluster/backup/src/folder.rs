@@ -112,7 +112,7 @@ fn remove_partial(folder: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn names(folder: &Path) -> Result<Vec<String>, Error> {
+pub(crate) fn names(folder: &Path) -> Result<Vec<String>, Error> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -149,7 +149,7 @@ fn look(folder: &Path, name: String) -> Result<Option<Listed>, Error> {
 }
 
 /// The time in a snapshot's name.
-fn time_of(name: &str) -> Option<u64> {
+pub fn time_of(name: &str) -> Option<u64> {
     name.rsplit_once('-').and_then(|(_, time)| time.parse().ok())
 }
 

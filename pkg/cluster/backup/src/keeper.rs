@@ -18,8 +18,9 @@ use crate::archive::{Contents, Files, Header};
 use crate::error::Error;
 use crate::folder::{self, Listed};
 use crate::health::Health;
-use crate::restore;
+use crate::lineage::Lineage;
 use crate::saving::Saving;
+use crate::{outbox, restore};
 
 /// Why this server's state is not worth saving.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,6 +63,8 @@ pub struct Source {
     pub node: String,
     /// The settings that all servers of the cluster share, by flag.
     pub settings: BTreeMap<String, String>,
+    /// Whether the snapshots go to a bucket too.
+    pub uploads: bool,
 }
 
 /// Saves, lists and deletes the snapshots of this server.
@@ -129,9 +132,18 @@ impl SnapshotKeeper {
         self.0.source.storage.integrity().problem()
     }
 
-    /// Saves a snapshot whose name begins with `name`.
+    /// Saves a snapshot whose name begins with `name`. With a bucket, it is among [`Self::awaiting_upload`] from then on.
     pub async fn save(&self, name: &str, saving: Arc<Saving>) -> Result<Listed, Error> {
-        let saved = self.save_now(name, saving.clone()).await;
+        self.save_counted(name, saving, self.0.source.uploads).await
+    }
+
+    /// Saves a snapshot that the caller uploads and deletes.
+    pub async fn save_temporary(&self, name: &str) -> Result<Listed, Error> {
+        self.save_counted(name, Arc::default(), false).await
+    }
+
+    async fn save_counted(&self, name: &str, saving: Arc<Saving>, awaits_upload: bool) -> Result<Listed, Error> {
+        let saved = self.save_now(name, saving.clone(), awaits_upload).await;
         let outcome = match &saved {
             Ok(_) => "saved",
             Err(_) if saving.is_cancelled() => "cancelled",
@@ -150,14 +162,33 @@ impl SnapshotKeeper {
         saved
     }
 
-    async fn save_now(&self, name: &str, saving: Arc<Saving>) -> Result<Listed, Error> {
+    async fn save_now(&self, name: &str, saving: Arc<Saving>, awaits_upload: bool) -> Result<Listed, Error> {
         let _only = self.0.saving.lock().await;
         if let Err(error) = self.0.source.storage.read_barrier().await {
             // An old snapshot is better than none.
             tracing::warn!(%error, "no majority of servers answers; saving this server's state, which may be old");
         }
         let name = name.to_owned();
-        self.blocking(move |source| folder::save(&source.folder, &name, &source.contents()?, &saving)).await
+        self.blocking(move |source| {
+            let saved = folder::save(&source.folder, &name, &source.contents()?, &saving)?;
+            if awaits_upload {
+                outbox::add(&source.folder, &saved.name)?;
+            }
+            Ok(saved)
+        })
+        .await
+    }
+
+    /// The snapshots that are not in the bucket yet, oldest first.
+    pub async fn awaiting_upload(&self) -> Result<Vec<Listed>, Error> {
+        let _only = self.0.saving.lock().await;
+        self.blocking(|source| outbox::list(&source.folder)).await
+    }
+
+    /// Takes a snapshot off [`Self::awaiting_upload`].
+    pub async fn end_upload(&self, name: &str) -> Result<(), Error> {
+        let name = name.to_owned();
+        self.blocking(move |source| outbox::remove(&source.folder, &name)).await
     }
 
     /// Lists the snapshots, oldest first.
@@ -207,12 +238,14 @@ impl Source {
     fn contents(&self) -> Result<Contents, Error> {
         // The time comes last, so that the state has no later change.
         let (state, files) = (self.storage.state(), self.files()?);
+        let Lineage { earlier, start, .. } = Lineage::of(&self.storage);
         let header = Header {
             version: component_base::version::KUBERNETES.to_owned(),
             node: self.node.clone(),
             created: SystemClock.wall().as_secs(),
             cluster: self.storage.cluster_id(),
-            earlier: self.storage.earlier_clusters(),
+            earlier,
+            start,
             settings: self.settings.clone(),
             ..Header::default()
         };

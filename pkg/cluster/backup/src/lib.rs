@@ -12,10 +12,13 @@
 //! [`restore`]; [`keeper`] saves the snapshots of a running server, and [`replay`] moves one on to a later moment.
 
 pub mod archive;
+pub mod drill;
 mod error;
 pub mod folder;
 pub mod health;
 pub mod keeper;
+pub mod lineage;
+mod outbox;
 mod place;
 pub mod replay;
 pub mod restore;
@@ -27,4 +30,5 @@ pub use archive::{Archive, ArchiveError, Contents, Header};
 pub use error::Error;
 pub use health::Health;
 pub use keeper::SnapshotKeeper;
+pub use lineage::Lineage;
 pub use saving::{Progress, Saving};

@@ -51,6 +51,11 @@ impl Replay {
         self.archive.state.revision().get()
     }
 
+    /// A time to which a restore gives the state so far.
+    pub fn reached(&self) -> Timestamp {
+        time(self.reached)
+    }
+
     /// Whether a segment with steps after this revision can still matter.
     pub fn needs(&self, from: u64) -> bool {
         self.next.is_none() || from <= self.revision()
@@ -92,7 +97,7 @@ impl Replay {
             return Err(Missing::Differs(time(step.ended)));
         }
         (self.archive.header.revision, self.archive.header.objects) = (step.to, state.len() as u64);
-        (self.archive.state, self.reached, self.next) = (state, step.ended, None);
+        (self.archive.state, self.reached, self.next) = (state, step.ended.max(self.reached), None);
         if let Some(files) = step.files {
             self.archive.files = files;
         }

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use raft::offline::{self, Other};
 
-use crate::archive::{self, Archive, ArchiveError, Header};
+use crate::archive::{self, Archive, ArchiveError};
 use crate::error::Error;
+use crate::lineage::{self, Lineage, Replaced, Start};
 pub use crate::place::Aside;
 use crate::place::{kept, move_aside, refuse_mount, take_place};
 use crate::revision;
@@ -38,6 +39,8 @@ pub struct Restored {
     pub revision: u64,
     /// The number of objects.
     pub objects: usize,
+    /// The digest of the new cluster's state.
+    pub digest: mvcc::Digest,
     /// The new cluster.
     pub owner: offline::Owner,
     /// The old data, if there was any.
@@ -55,9 +58,11 @@ pub fn open(path: &Path) -> Result<Archive, Error> {
 }
 
 /// Replaces the data folder's cluster by the one in the snapshot `archive`, read from `path`. No server may run on the
-/// folder. `now` is in Unix seconds; `done` gets a description of each finished step.
+/// folder. `now` is in Unix seconds; `done` gets a description of each finished step. `replaces` is for
+/// [`Start::replaces`].
 pub fn restore(
     (path, archive): (&Path, Archive),
+    replaces: Option<Vec<Replaced>>,
     data_dir: &Path,
     now: u64,
     done: &mut dyn FnMut(String),
@@ -67,7 +72,7 @@ pub fn restore(
     let held = lock_for_move(&server)?;
     let new = data_dir.join("server.new");
     remove_folder(&new)?;
-    let built = build((path, archive), &new, now, done).and_then(|restored| {
+    let built = build((path, archive), replaces, &new, now, done).and_then(|restored| {
         // If an earlier restore was never started, its folder is removed, and the data from before it remains the one
         // that is kept.
         let aside = take_place(&new, &server, now, server.join(SETTINGS).exists())?;
@@ -91,6 +96,7 @@ fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
 /// Builds a server's folder from a snapshot.
 fn build(
     (path, archive): (&Path, Archive),
+    replaces: Option<Vec<Replaced>>,
     new: &Path,
     now: u64,
     done: &mut dyn FnMut(String),
@@ -107,21 +113,27 @@ fn build(
     let settings = serde_json::to_vec(&header.settings).map_err(|error| Error::io(new)(error.into()))?;
     pki::write_private(&new.join(SETTINGS), &settings)?;
     done("wrote the keys, the token and the settings of the cluster".to_owned());
-    let restored = begin_anew(&new.join("db"), &state, before(&header), now)?;
+    let before = header.cluster.map(|cluster| Lineage::in_state(cluster, header.earlier, &state).ids());
+    let restored = begin_anew(&new.join("db"), &state, before.unwrap_or_default(), replaces, now)?;
     done(format!("wrote {} objects at revision {}", restored.objects, restored.revision));
     Ok(restored)
 }
 
-/// The ids of the snapshot's cluster, newest first.
-fn before(header: &Header) -> Vec<u64> {
-    header.cluster.into_iter().chain(header.earlier.iter().copied()).collect()
-}
-
-fn begin_anew(db: &Path, state: &mvcc::Snapshot, before: Vec<u64>, now: u64) -> Result<Restored, Error> {
-    let state = state.moved_on(revision::after(state.revision().get(), now), &stale(state));
-    let owner = offline::create(db, &state, before)?;
-    let (revision, objects) = (state.revision().get(), state.len());
-    Ok(Restored { revision, objects, owner, aside: None, others: Vec::new(), learner: false })
+/// `earlier` has the IDs of the state's cluster, newest first.
+fn begin_anew(
+    db: &Path,
+    state: &mvcc::Snapshot,
+    earlier: Vec<u64>,
+    replaces: Option<Vec<Replaced>>,
+    now: u64,
+) -> Result<Restored, Error> {
+    let start = Start { revision: state.revision().get(), time: now, replaces };
+    let state = state.moved_on(revision::after(start.revision, now), &stale(state));
+    let (revision, objects) = (state.revision().get(), lineage::count_objects(&state));
+    let lineage = Lineage { cluster: offline::new_cluster_id(), earlier, start: Some(start) };
+    let state = lineage.added_to(state);
+    let owner = offline::create_as(db, &state, lineage.cluster, lineage.earlier)?;
+    Ok(Restored { revision, objects, digest: state.digest(), owner, aside: None, others: Vec::new(), learner: false })
 }
 
 fn stale(state: &mvcc::Snapshot) -> Vec<Vec<u8>> {
@@ -163,8 +175,8 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     done(format!("read {} objects at revision {}", found.state.len(), found.state.revision()));
     let new = server.join("db.new");
     remove_folder(&new)?;
-    let before = found.owner.cluster.into_iter().chain(found.owner.earlier.clone()).collect();
-    let built = begin_anew(&new, &found.state, before, now).and_then(|restored| {
+    let before = Lineage::in_state(found.owner.cluster.unwrap_or(0), found.owner.earlier.clone(), &found.state).ids();
+    let built = begin_anew(&new, &found.state, before, None, now).and_then(|restored| {
         let aside = take_place(&new, &db, now, false)?;
         let others = found.others.into_iter().map(|other| other.name).collect();
         Ok(Restored { aside, others, learner: found.learner, ..restored })

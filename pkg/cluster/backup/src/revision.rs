@@ -18,6 +18,13 @@ pub fn after(revision: u64, now: u64) -> u64 {
     if by_clock > revision { by_clock } else { revision.saturating_add(JUMP) }
 }
 
+/// The approximate Unix time of the restore after which a cluster had this revision. `None` if it was never restored.
+pub fn time_of(revision: u64) -> Option<u64> {
+    // No cluster gets this far by writing: it is the first revision of a restore in 1973.
+    const RESTORED_MIN: u64 = 100_000_000 * PER_SECOND;
+    (revision >= RESTORED_MIN).then_some(revision / PER_SECOND)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -49,9 +49,25 @@ pub fn is_generated(object: &Value) -> bool {
     }
 }
 
+/// Whether the object is work that has ended. Without its status, it would run again.
+pub fn is_finished(object: &Value) -> bool {
+    const ENDS: [&str; 4] = ["Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"];
+    let status = &object["status"];
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    match object["kind"].as_str().unwrap_or_default() {
+        "Job" => conditions.any(|one| one["status"] == "True" && ENDS.iter().any(|end| one["type"] == *end)),
+        "Pod" => status["phase"] == "Succeeded" || status["phase"] == "Failed",
+        _ => false,
+    }
+}
+
 /// Removes the fields that the cluster assigns. `all` has the volumes.
 pub fn cleaned(mut object: Value, all: &[Value], notes: &mut Vec<String>) -> Value {
     let spec = &object["spec"];
+    let has_pods = |count: &&str| object["status"][count].as_u64().is_some_and(|count| count > 0);
+    if object["kind"] == "Job" && ["active", "succeeded", "failed"].iter().any(has_pods) {
+        notes.push(format!("the Job {} had begun, and starts from the beginning", object["metadata"]["name"]));
+    }
     let assigned: &[&str] = match object["kind"].as_str().unwrap_or_default() {
         "Service" if spec["clusterIP"] != "None" => &["/spec/clusterIP", "/spec/clusterIPs"],
         "Pod" => &["/spec/nodeName", "/spec/ephemeralContainers"],

@@ -55,6 +55,13 @@ pub fn export(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&
     render(objects, namespace)
 }
 
+/// Reads every object of a state as a server would. Returns the keys of those that do not decrypt or parse.
+pub fn unreadable(state: &mvcc::Snapshot, keys: pki::SecretKeys) -> Vec<String> {
+    let encryption = Encryption { prefix: "", keys };
+    let objects = state.range(b"", None).map(|record| encryption.open(record));
+    objects.filter(|stored| !stored.decode().is_object()).map(|stored| stored.key().to_owned()).collect()
+}
+
 fn render(all: Vec<Value>, namespace: Option<&str>) -> Result<Export, Error> {
     let is_the_namespace =
         |object: &Value| object["kind"] == "Namespace" && object["metadata"]["name"].as_str() == namespace;
@@ -66,7 +73,16 @@ fn render(all: Vec<Value>, namespace: Option<&str>) -> Result<Export, Error> {
     };
     let mut notes = Vec::new();
     let wanted = all.iter().filter(|object| is_wanted(object) && !fields::is_generated(object));
-    let mut objects: Vec<Value> = wanted.map(|object| fields::cleaned(object.clone(), &all, &mut notes)).collect();
+    let (finished, wanted): (Vec<_>, Vec<_>) = wanted.partition(|object| fields::is_finished(object));
+    for object in finished {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let [kind, namespace, name] =
+            [&object["kind"], &object["metadata"]["namespace"], &object["metadata"]["name"]].map(text);
+        notes
+            .push(format!("the {kind} {namespace}/{name} had finished and is left out, so that it does not run again"));
+    }
+    let mut objects: Vec<Value> =
+        wanted.into_iter().map(|object| fields::cleaned(object.clone(), &all, &mut notes)).collect();
     objects.sort_by_key(|object| {
         let place = |kinds: &[&str]| kinds.iter().position(|kind| object["kind"] == *kind);
         place(&FIRST).unwrap_or_else(|| FIRST.len() + place(&LAST).map_or(0, |at| at + 1))
@@ -125,6 +141,38 @@ mod tests {
             assert_eq!((objects.len(), &objects[1]["spec"]["volumeName"]), (2, &volume));
             assert!(notes[0].contains(note), "{notes:?}");
         }
+    }
+
+    #[test]
+    fn finished_work_does_not_run_again() {
+        let job = |name, kind, status| {
+            object("Job", name, json!({"status": {"conditions": [{"type": kind, "status": status}]}}))
+        };
+        let pod = |name, phase| object("Pod", name, json!({"status": {"phase": phase}}));
+        let (objects, notes) = exported(vec![
+            job("done", "Complete", "True"),
+            job("failed", "Failed", "True"),
+            job("nearly-done", "SuccessCriteriaMet", "True"),
+            job("nearly-failed", "FailureTarget", "True"),
+            job("paused", "Suspended", "True"),
+            job("running", "Complete", "False"),
+            pod("succeeded", "Succeeded"),
+            pod("crashed", "Failed"),
+            pod("serving", "Running"),
+        ]);
+        let names: Vec<_> = objects.iter().map(|object| object["metadata"]["name"].as_str().unwrap()).collect();
+        assert_eq!(names, ["shop", "paused", "running", "serving"]);
+        assert_eq!(notes.iter().filter(|note| note.contains("is left out")).count(), 6);
+        assert!(notes[0].starts_with("the Job shop/done had finished"), "{notes:?}");
+    }
+
+    #[test]
+    fn a_job_that_starts_over_has_a_note() {
+        let (objects, notes) = exported(vec![object("Job", "half", json!({"status": {"succeeded": 2, "active": 1}}))]);
+        assert_eq!(
+            (objects.len(), &notes[..]),
+            (2, &["the Job \"half\" had begun, and starts from the beginning".to_owned()][..])
+        );
     }
 
     #[test]

@@ -1,18 +1,17 @@
 //! Archives the cluster's changes while this server leads.
 //!
 //! A new leader continues at the end of the bucket's archive, from the history in its store. If that does not reach back
-//! far enough, the archive has a gap, and goes on from a new snapshot.
+//! far enough, the archive has a gap, and goes on from a new snapshot, which the [`crate::uploader`] provides.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use backup::SnapshotKeeper;
 use backup::archive::segment::{self, Change, Step};
-use backup::folder::Listed;
 use component_base::Shutdown;
 use component_base::metrics::register;
+use futures::FutureExt as _;
 use futures::future::try_join;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -21,14 +20,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::collector::Collector;
 use crate::segments::{self, Segment};
-use crate::snapshots::PARALLEL;
 use crate::{Error, Offsite, keys};
 
-/// The name of the snapshots from which the archive starts.
-pub const BASE: &str = "log-base";
-/// A restore replays no more than the changes of this time.
-const BASE_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-const TEND_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// A segment is complete when its objects have this size.
 const SEGMENT_BYTES: usize = 16 << 20;
 /// The limit of compressed segments that wait for the bucket.
@@ -51,8 +44,6 @@ pub struct Archiver<R> {
     pub keeper: SnapshotKeeper,
     /// The longest time that a change waits for its upload.
     pub interval: Duration,
-    /// How far back a restore can go.
-    pub retention: Duration,
     /// Gets the reason and message of a failure, for an Event.
     pub report: R,
 }
@@ -76,7 +67,7 @@ impl<R: Fn(&str, &str)> Archiver<R> {
         {
             let archiving = async {
                 while !stop.is_triggered() {
-                    self.note("archive", &self.archive(stop).await);
+                    self.note(&self.archive(stop).await);
                     stop.race(sleep(RETRY)).await;
                 }
             };
@@ -84,13 +75,14 @@ impl<R: Fn(&str, &str)> Archiver<R> {
                 () = archiving => {}
                 _ = leads.wait_for(|leads| !leads) => {}
             }
-            ["archive", "archive-base"].into_iter().for_each(|part| self.note(part, &Ok(())));
+            self.offsite.signals.log_continues_from(None);
+            self.note(&Ok(()));
         }
     }
 
-    fn note(&self, part: &'static str, outcome: &Result<(), Error>) {
+    fn note(&self, outcome: &Result<(), Error>) {
         let problem = outcome.as_ref().err().map(|error| format!("the log archive fails: {error}"));
-        if self.keeper.health().set(part, problem.clone()) {
+        if self.keeper.health().set("archive", problem.clone()) {
             tracing::error!(problem, "cannot archive changes; retrying");
             (self.report)("LogArchiveFailed", &problem.unwrap_or_default());
         }
@@ -103,7 +95,7 @@ impl<R: Fn(&str, &str)> Archiver<R> {
     async fn archive(&self, stop: &Shutdown) -> Result<(), Error> {
         self.keeper.check_state()?;
         let run = segments::last_run(&segments::list(&self.offsite.bucket, self.cluster()).await?);
-        let resumed = run.and_then(|run| Some((run.from, Collector::new(&self.keeper, run.to, run.ended)?)));
+        let resumed = run.and_then(|run| Some((0, Collector::new(&self.keeper, run.to, run.ended)?)));
         if let Some(run) = run.filter(|_| resumed.is_none()) {
             let since = Timestamp::from_millisecond(run.ended).unwrap_or_default();
             let message =
@@ -116,13 +108,19 @@ impl<R: Fn(&str, &str)> Archiver<R> {
             let revision = self.keeper.storage().revision().get();
             Some((revision, Collector::new(&self.keeper, revision, Timestamp::now().as_millisecond())?))
         };
-        let (start, collector) = resumed.or_else(anew).ok_or(Error::Behind)?;
+        let (needed_base, collector) = resumed.or_else(anew).ok_or(Error::Behind)?;
         // The permits limit it.
         let (queue, queued) = mpsc::unbounded_channel();
-        tokio::select! {
-            outcome = try_join(self.collect(collector, queue, stop), self.send(queued).map(Ok)) => outcome.map(drop),
-            () = self.keep_bases(start) => Ok(()),
-        }
+        self.offsite.signals.log_continues_from(Some(needed_base));
+        let sending = async {
+            // Without any snapshot, segments are of no use, and a restore would take them for a damaged line.
+            if run.is_none() {
+                self.offsite.signals.base_uploaded(needed_base).await;
+            }
+            self.send(queued).await;
+            Ok(())
+        };
+        try_join(self.collect(collector, queue, stop), sending).await.map(drop)
     }
 
     async fn collect(
@@ -165,8 +163,8 @@ impl<R: Fn(&str, &str)> Archiver<R> {
     async fn send(&self, mut queued: mpsc::UnboundedReceiver<Queued>) {
         while let Some((segment, bytes, _permit)) = queued.recv().await {
             loop {
-                let outcome = self.offsite.bucket.put(&segment.name(self.cluster()), &bytes).await;
-                self.note("archive", &outcome);
+                let outcome = segments::upload(&self.offsite.bucket, self.cluster(), segment, &bytes).await;
+                self.note(&outcome);
                 if outcome.is_ok() {
                     break;
                 }
@@ -174,49 +172,6 @@ impl<R: Fn(&str, &str)> Archiver<R> {
             }
             ARCHIVED_AT.set(segment.ended / 1000);
         }
-    }
-
-    /// The archive has no gap after the revision `start`.
-    async fn keep_bases(&self, start: u64) {
-        loop {
-            let outcome = self.tend(start).await;
-            self.note("archive-base", &outcome);
-            sleep(if outcome.is_ok() { TEND_INTERVAL } else { RETRY * 6 }).await;
-        }
-    }
-
-    async fn tend(&self, start: u64) -> Result<(), Error> {
-        let mut bases = self.offsite.bucket.snapshots().await?;
-        let lineage = [vec![self.cluster()], self.keeper.storage().earlier_clusters()].concat();
-        let is_ours = |one: &Listed| one.header.cluster.is_some_and(|cluster| lineage.contains(&cluster));
-        bases.retain(|one| one.is_of(BASE, &one.header.node) && is_ours(one));
-        let age = |one: &Listed| {
-            Duration::from_secs(Timestamp::now().as_second().cast_unsigned().saturating_sub(one.header.created))
-        };
-        let is_current = |one: &Listed| one.header.cluster == Some(self.cluster()) && one.header.revision >= start;
-        if !bases.iter().any(|one| is_current(one) && age(one) < BASE_AGE_MAX) {
-            // A name has the time in seconds, so a second base in the same second would replace the first.
-            if bases.iter().any(|one| age(one).is_zero()) {
-                sleep(Duration::from_secs(1)).await;
-            }
-            let saved = self.keeper.save(BASE, Arc::default()).await?;
-            let uploaded = self.offsite.upload(self.keeper.folder(), &saved).await;
-            self.keeper.prune(BASE, 0).await?;
-            uploaded?;
-        }
-        // The oldest moment that can be restored needs the last base before it.
-        let Some(floor) = bases.iter().rposition(|one| age(one) > self.retention) else { return Ok(()) };
-        for cluster in lineage.iter().copied() {
-            let old = segments::list(&self.offsite.bucket, cluster).await?;
-            let old = old.iter().filter(|segment| segment.to <= bases[floor].header.revision);
-            let names: Vec<String> = old.map(|segment| segment.name(cluster)).collect();
-            let delete = |name: String| async move { self.offsite.bucket.delete(&name).await };
-            stream::iter(names).map(delete).buffer_unordered(PARALLEL).try_collect::<()>().await?;
-        }
-        for old in &bases[..floor] {
-            self.offsite.bucket.delete_snapshot(&old.name).await?;
-        }
-        Ok(())
     }
 }
 

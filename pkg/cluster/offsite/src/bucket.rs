@@ -5,68 +5,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{self, AmazonS3Builder};
 use object_store::path::Path;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, RetryConfig};
+use object_store::{MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-use crate::Error;
+use crate::checksum::{Checksum, Memory};
 use crate::transport::Transport;
+use crate::{Error, Settings};
 
 /// Larger objects are uploaded in parts of this size.
 const PART_BYTES: usize = 8 << 20;
 /// Larger objects are no backups: the store would not fit into memory.
 const OBJECT_BYTES_MAX: u64 = 16 << 30;
 const RETRIES: usize = 4;
-const AMAZON: &str = "s3.amazonaws.com";
 
-pub struct Settings {
-    /// `HOST[:PORT]`, or a URL.
-    pub endpoint: String,
-    pub bucket: String,
-    pub folder: String,
-    pub region: String,
-    pub access_key: String,
-    pub secret_key: String,
-    pub session_token: Option<String>,
-    /// PEM.
-    pub authority: Option<Vec<u8>>,
-    pub verifies: bool,
-    pub is_plain_http: bool,
-    pub timeout: Duration,
-}
-
-impl Settings {
-    /// `None` for Amazon's own, which depends on the region.
-    fn url(&self) -> Result<Option<String>, Error> {
-        let (scheme, endpoint) =
-            (if self.is_plain_http { "http" } else { "https" }, self.endpoint.trim_end_matches('/'));
-        let url = match endpoint.split_once("://") {
-            None if endpoint == AMAZON => return Ok(None),
-            None => format!("{scheme}://{endpoint}"),
-            Some((given, _)) if given == scheme => endpoint.to_owned(),
-            Some(_) => return Err(Error::Settings(format!("the endpoint {endpoint} does not begin with {scheme}://"))),
-        };
-        let is_valid = url.parse::<http::Uri>().is_ok_and(|url| url.host().is_some_and(|host| !host.is_empty()));
-        is_valid.then_some(Some(url)).ok_or_else(|| Error::Settings(format!("the endpoint {endpoint:?} is no host")))
-    }
-
-    /// The library would put other characters into URLs and headers unchecked.
-    fn check(&self) -> Result<(), Error> {
-        let is_name = |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
-        let is_key = |text: &str| text.bytes().all(|b| b.is_ascii_graphic());
-        let wrong = [
-            ("bucket's name", is_name(&self.bucket)),
-            ("region", is_name(&self.region)),
-            ("access key", is_key(&self.access_key)),
-            ("session token", self.session_token.as_deref().is_none_or(is_key)),
-        ];
-        match wrong.into_iter().find(|(_, is_valid)| !is_valid) {
-            Some((what, _)) => Err(Error::Settings(format!("the {what} has a character that S3 does not allow"))),
-            None => Ok(()),
-        }
-    }
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Object {
+    /// The path below the bucket's folder.
+    pub name: String,
+    pub size: u64,
+    pub etag: Option<String>,
+    /// Unix time in milliseconds, by the bucket's clock.
+    pub modified: i64,
 }
 
 #[derive(Clone)]
@@ -75,6 +38,7 @@ pub struct Bucket {
     name: String,
     folder: Path,
     timeout: Duration,
+    pub(crate) memory: Arc<Memory>,
 }
 
 impl Bucket {
@@ -89,6 +53,9 @@ impl Bucket {
             .with_access_key_id(&settings.access_key)
             .with_secret_access_key(&settings.secret_key)
             .with_allow_http(settings.is_plain_http)
+            .with_virtual_hosted_style_request(settings.is_virtual_hosted())
+            // A bucket with Object Lock refuses objects and parts without a checksum.
+            .with_checksum_algorithm(aws::Checksum::SHA256)
             // Not every server has it.
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() })
@@ -104,7 +71,7 @@ impl Bucket {
     }
 
     pub(crate) fn on(store: Arc<dyn ObjectStore>, name: &str, folder: Path, timeout: Duration) -> Self {
-        Self { store, name: name.to_owned(), folder, timeout }
+        Self { store, name: name.to_owned(), folder, timeout, memory: Arc::default() }
     }
 
     fn path(&self, name: &str) -> Path {
@@ -125,13 +92,50 @@ impl Bucket {
         }
     }
 
-    /// The names of the objects in a folder, in order.
-    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
-        let found = self.limited(folder, self.store.list_with_delimiter(Some(&self.path(folder)))).await?;
-        let mut names: Vec<_> =
-            found.objects.iter().filter_map(|one| one.location.filename()).map(str::to_owned).collect();
-        names.sort();
-        Ok(names)
+    fn objects(&self, found: Vec<ObjectMeta>) -> Vec<Object> {
+        let object = |meta: ObjectMeta| {
+            let parts: Vec<_> =
+                meta.location.prefix_match(&self.folder)?.map(|part| part.as_ref().to_owned()).collect();
+            let modified = meta.last_modified.timestamp_millis();
+            Some(Object { name: parts.join("/"), size: meta.size, etag: meta.e_tag, modified })
+        };
+        let mut objects: Vec<Object> = found.into_iter().filter_map(object).collect();
+        objects.sort_by(|a, b| a.name.cmp(&b.name));
+        objects
+    }
+
+    /// The objects in the bucket's folder itself, in order.
+    pub(crate) async fn list(&self) -> Result<Vec<Object>, Error> {
+        Ok(self.objects(self.limited("", self.store.list_with_delimiter(Some(&self.folder))).await?.objects))
+    }
+
+    /// All objects below a subfolder, in order.
+    pub(crate) async fn list_below(&self, folder: &str) -> Result<Vec<Object>, Error> {
+        Ok(self.objects(self.limited(folder, self.store.list(Some(&self.path(folder))).try_collect()).await?))
+    }
+
+    /// The first bytes of an object, at most `limit`.
+    pub(crate) async fn get_start(&self, name: &str, limit: usize) -> Result<Vec<u8>, Error> {
+        let reading = async {
+            let (mut pieces, mut start) = (self.store.get(&self.path(name)).await?.into_stream(), Vec::new());
+            while start.len() < limit
+                && let Some(piece) = pieces.try_next().await?
+            {
+                start.extend_from_slice(&piece);
+            }
+            start.truncate(limit);
+            Ok(start)
+        };
+        self.limited(name, reading).await
+    }
+
+    /// Downloads an object, and returns only its SHA-256.
+    pub(crate) async fn hash(&self, name: &str) -> Result<Sha256, Error> {
+        let reading = async {
+            let pieces = self.store.get(&self.path(name)).await?.into_stream().boxed();
+            pieces.try_fold(Sha256::new(), |hash, piece| std::future::ready(Ok(hash.chain_update(piece)))).await
+        };
+        self.limited(name, reading).await
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<bytes::Bytes, Error> {
@@ -152,50 +156,54 @@ impl Bucket {
         }
     }
 
-    pub(crate) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Error> {
+    /// Creates an object whose name says everything.
+    pub(crate) async fn put_empty(&self, name: &str) -> Result<(), Error> {
+        self.limited(name, self.store.put(&self.path(name), Vec::new().into())).await.map(drop)
+    }
+
+    pub(crate) async fn put(&self, name: &str, bytes: &[u8]) -> Result<Checksum, Error> {
         self.put_from(name, Cursor::new(bytes)).await
     }
 
     /// Uploads an object and reads it back.
-    pub(crate) async fn put_from(&self, name: &str, input: impl AsyncRead + Unpin) -> Result<(), Error> {
-        let (path, mut parts) = (self.path(name), Parts { input, hash: Sha256::new() });
+    pub(crate) async fn put_from(&self, name: &str, input: impl AsyncRead + Unpin) -> Result<Checksum, Error> {
+        let (path, mut parts) = (self.path(name), Parts { input, hash: Sha256::new(), size: 0 });
         let first = parts.next().await?;
-        if first.len() < PART_BYTES {
-            self.limited(name, self.store.put(&path, first.into())).await?;
+        let etag = if first.len() < PART_BYTES {
+            self.limited(name, self.store.put(&path, first.into())).await?.e_tag
         } else {
             let mut upload = self.limited(name, self.store.put_multipart(&path)).await?;
-            if let Err(error) = self.put_parts(name, &mut *upload, first, &mut parts).await {
+            let outcome = self.put_parts(name, &mut *upload, first, &mut parts).await;
+            if outcome.is_err() {
                 // The first error says more.
                 let _ = self.limited(name, upload.abort()).await;
-                return Err(error);
             }
-        }
-        let read_back = async {
-            let pieces = self.store.get(&path).await?.into_stream().boxed();
-            pieces.try_fold(Sha256::new(), |hash, piece| std::future::ready(Ok(hash.chain_update(piece)))).await
+            outcome?
         };
-        let is_same = self.limited(name, read_back).await?.finalize() == parts.hash.finalize();
-        if is_same { Ok(()) } else { Err(Error::Changed(self.location(name))) }
+        let checksum = Checksum::new(parts.size, parts.hash, etag.as_deref());
+        if checksum.matches(self.hash(name).await?) { Ok(checksum) } else { Err(Error::Changed(self.location(name))) }
     }
 
+    /// Returns the ETag.
     async fn put_parts(
         &self,
         name: &str,
         upload: &mut dyn MultipartUpload,
         mut part: Vec<u8>,
         parts: &mut Parts<impl AsyncRead + Unpin>,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<String>, Error> {
         while !part.is_empty() {
             self.limited(name, upload.put_part(part.into())).await?;
             part = parts.next().await?;
         }
-        self.limited(name, upload.complete()).await.map(drop)
+        self.limited(name, upload.complete()).await.map(|result| result.e_tag)
     }
 }
 
 struct Parts<R> {
     input: R,
     hash: Sha256,
+    size: u64,
 }
 
 impl<R: AsyncRead + Unpin> Parts<R> {
@@ -204,6 +212,7 @@ impl<R: AsyncRead + Unpin> Parts<R> {
         let mut part = Vec::new();
         (&mut self.input).take(PART_BYTES as u64).read_to_end(&mut part).await?;
         self.hash.update(&part);
+        self.size += part.len() as u64;
         Ok(part)
     }
 }

@@ -41,6 +41,19 @@ pub(crate) fn encrypt<W: Write>(
     writer.finish()
 }
 
+/// The first bytes of every encrypted file.
+const MAGIC: &[u8] = b"age-encryption.org/v1\n";
+
+/// The size of an encrypted file that begins with `start` and holds `plain` bytes. `None` if it has no whole header.
+pub(crate) fn encrypted_size(start: &[u8], plain: u64) -> Option<u64> {
+    const LAST_LINE: &[u8] = b"\n--- ";
+    let last_line = start.windows(LAST_LINE.len()).position(|window| window == LAST_LINE)? + 1;
+    let header = last_line + start[last_line..].iter().position(|byte| *byte == b'\n')? + 1;
+    // A nonce follows the header, and a tag follows each chunk of 64 KiB.
+    let overhead = header as u64 + 16 + 16 * plain.div_ceil(64 << 10).max(1);
+    start.starts_with(MAGIC).then_some(plain.saturating_add(overhead))
+}
+
 /// The secret keys of a file from `coracle snapshot keygen` or `age-keygen`.
 pub struct RecoveryKey(Vec<x25519::Identity>);
 
@@ -60,6 +73,16 @@ impl RecoveryKey {
         keys.map(Self).ok_or_else(|| Error::Key("not a secret key of age (AGE-SECRET-KEY-1…)".to_owned()))
     }
 
+    /// Whether a file with this beginning needs a recovery key.
+    pub fn is_needed_for(start: &[u8]) -> bool {
+        start.starts_with(MAGIC)
+    }
+
+    /// Decrypts and checks a snapshot. `location` is for messages.
+    pub fn open_snapshot(&self, location: String, encrypted: &[u8]) -> Result<backup::Archive, Error> {
+        self.open(location, encrypted, |plain| backup::archive::read(plain))
+    }
+
     /// Decrypts the object at `location` while `read` reads it.
     pub(crate) fn open<T>(
         &self,
@@ -76,7 +99,7 @@ impl RecoveryKey {
         };
         outcome.map_err(|why| match why {
             // The data is in memory, so only the decryption can fail.
-            ArchiveError::Io(error) => Error::Bucket { location, why: format!("it is damaged: {error}") },
+            ArchiveError::Io(error) => Error::Damaged { location, why: error.to_string() },
             why => Error::Unusable { location, why },
         })
     }

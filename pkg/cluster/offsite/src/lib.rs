@@ -3,29 +3,42 @@
 //! | Below the bucket's folder | Contents |
 //! |---|---|
 //! | `NAME.age` | A snapshot, encrypted with age |
-//! | `NAME.json` | Its header in plain text, for lists. It is written last, after the snapshot was read back |
+//! | `NAME.json` | Its description in plain text: header, lineage and checksum. It is written after the snapshot was read back |
 //! | `log/CLUSTER/FROM-TO-TIME.age` | A segment with the changes after one revision up to another, encrypted |
+//! | `checksums/CLUSTER/FROM-TO-TIME.CHECKSUM` | An empty object, written after the segment was read back |
+//! | `lines.json` | The administrator's choice between [`lines`] |
 //!
-//! Servers have only public keys, so they cannot read the bucket's snapshots.
+//! Servers have only public keys, so they cannot read the bucket's snapshots. They [`check`] sizes and checksums.
 //!
-//! It must not know flags, or what an object means. Start reading at [`Offsite`]; [`uploader`] and [`archiver`] are the
+//! It must not know flags, or what an object means. Start reading at [`Survey`]; [`uploader`] and [`archiver`] are the
 //! loops of a server, and [`moment`] reads the archive.
 
 pub mod archiver;
 mod bucket;
+pub mod check;
+mod checksum;
 mod collector;
 mod error;
 mod keys;
+pub mod lines;
 pub mod moment;
+mod retention;
 mod segments;
+mod settings;
+mod signals;
 mod snapshots;
+mod survey;
 mod transport;
+mod upload;
 pub mod uploader;
 
-pub use bucket::{Bucket, Settings};
+pub use bucket::Bucket;
 pub use error::Error;
 pub use keys::{Recipient, RecoveryKey};
-pub use snapshots::Offsite;
+pub use settings::{Lookup, Settings};
+pub use snapshots::without_ending;
+pub use survey::Survey;
+pub use upload::Offsite;
 
 #[cfg(test)]
 mod tests;

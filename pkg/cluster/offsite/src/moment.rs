@@ -1,54 +1,171 @@
 //! Reads the state of a moment from the bucket.
+//!
+//! It goes around damage where other objects have the same data. A damaged snapshot gives way to an older one, with a
+//! warning. If the log cannot reach the moment, the error names the last time that it can reach.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 
 use backup::Archive;
 use backup::archive::segment;
-use backup::folder::Listed;
-use backup::replay::Replay;
+use backup::lineage::Replaced;
+use backup::replay::{Missing, Replay};
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 
-use crate::snapshots::PARALLEL;
-use crate::{Bucket, Error, RecoveryKey, segments};
+use crate::lines::Id;
+use crate::segments::Segment;
+use crate::snapshots::{PARALLEL, Remote};
+use crate::{Bucket, Error, RecoveryKey, Survey};
 
-/// Returns the state at `wanted`, or the last one of the archive. `progress` gets the number of segments read, and of all.
+#[derive(Clone, Copy, Default)]
+pub struct Wanted {
+    /// `None` for the end of the archive.
+    pub time: Option<Timestamp>,
+    /// `None` for the line that was the cluster at that time.
+    pub line: Option<Id>,
+}
+
+/// The damage that a reader has met.
+#[derive(Default)]
+pub struct Findings {
+    /// Objects that it would have used.
+    pub problems: Vec<String>,
+    /// Objects that make no difference to the result.
+    pub notes: Vec<String>,
+}
+
+pub struct Fetched {
+    pub archive: Archive,
+    /// The lines from which a restore of it takes over.
+    pub replaces: Vec<Replaced>,
+}
+
+/// Returns the state of a moment. `progress` gets the number of segments read, and of all.
 pub async fn fetch(
     bucket: &Bucket,
     key: &RecoveryKey,
-    wanted: Option<Timestamp>,
+    wanted: Wanted,
+    findings: &mut Findings,
     progress: impl Fn(usize, usize),
-) -> Result<Archive, Error> {
-    let base = choose(bucket.snapshots().await?, wanted, bucket.location(""))?;
-    let archive = bucket.fetch(&base.name, key).await?;
-    let cluster = archive.header.cluster.unwrap_or(0);
-    let mut replay = Replay::new(archive, wanted);
-    let mut later = segments::list(bucket, cluster).await?;
-    later.retain(|segment| segment.to > replay.revision());
-    let count = later.len();
-    let download = |segment: segments::Segment| async move { (segment, bucket.get(&segment.name(cluster)).await) };
-    let mut downloads = pin!(stream::iter(later).map(download).buffered(PARALLEL).enumerate());
-    while let Some((at, (segment, encrypted))) = downloads.next().await {
-        if !replay.needs(segment.from) {
-            break;
-        }
-        let location = bucket.location(&segment.name(cluster));
-        replay.apply(key.open(location, &encrypted?, |plain| segment::read(plain))?)?;
-        progress(at + 1, count);
-    }
-    Ok(replay.finish()?)
+) -> Result<Fetched, Error> {
+    let survey = bucket.survey_with(Some(key)).await?;
+    findings.problems.extend(survey.choice_problem.clone());
+    let reader = Reader { bucket, key, survey: &survey, time: wanted.time };
+    let base = reader.base(wanted.line, findings).await;
+    reader.note_undescribed(base.as_ref().map_or(0, |(_, base)| base.header.created), findings);
+    let (line, base) = base?;
+    let replaces = match wanted.line {
+        Some(_) => survey.lines.all_replaced(),
+        None => survey.replaced_by_restore_of(&base.header),
+    };
+    let mut archive = reader.replay(line, base, findings, progress).await?;
+    archive.header.earlier.clone_from(&survey.lines.named(line)?.earlier);
+    Ok(Fetched { archive, replaces })
 }
 
-/// The snapshot with the highest revision among those from before the moment. Revisions grow across restores.
-fn choose(mut all: Vec<Listed>, wanted: Option<Timestamp>, location: String) -> Result<Listed, Error> {
-    all.retain(|one| one.problem.is_none());
-    let replaced: BTreeSet<u64> = all.iter().flat_map(|one| one.header.earlier.iter().copied()).collect();
-    let living = all.iter().filter(|one| one.header.cluster.is_some_and(|cluster| !replaced.contains(&cluster)));
-    let origins: BTreeSet<_> = living.map(|one| one.header.earlier.last().copied().or(one.header.cluster)).collect();
-    if origins.len() > 1 {
-        return Err(Error::SeveralClusters(location));
+struct Reader<'a> {
+    bucket: &'a Bucket,
+    key: &'a RecoveryKey,
+    survey: &'a Survey,
+    time: Option<Timestamp>,
+}
+
+impl Reader<'_> {
+    fn is_early_enough(&self, remote: &Remote) -> bool {
+        self.time.is_none_or(|time| remote.header().created.cast_signed() < time.as_second())
     }
-    all.retain(|one| wanted.is_none_or(|wanted| one.header.created.cast_signed() < wanted.as_second()));
-    all.into_iter().max_by_key(|one| one.header.revision).ok_or(Error::NoSnapshot(location))
+
+    /// The newest intact snapshot of the line from before the moment.
+    async fn base(&self, line: Option<Id>, findings: &mut Findings) -> Result<(Id, Archive), Error> {
+        let lines = &self.survey.lines;
+        let line = line.map_or_else(|| lines.at(self.time), |id| lines.named(id))?.id;
+        let mut failures = Vec::new();
+        for remote in self.survey.snapshots_of(line.0).into_iter().filter(|remote| self.is_early_enough(remote)) {
+            match Error::of_object(self.snapshot(remote).await)? {
+                Ok(archive) => {
+                    let instead = self.bucket.location(&remote.listed.name);
+                    findings.problems.extend(failures.iter().map(|error| format!("{error}; using {instead} instead")));
+                    return Ok((line, archive));
+                }
+                // An older snapshot may be for this key, but the one that counts is intact.
+                Err(error @ Error::WrongKey(_)) if self.is_as_uploaded(remote).await => return Err(error),
+                Err(error) => failures.push(error),
+            }
+        }
+        if failures.iter().all(|error| matches!(error, Error::WrongKey(_))) {
+            return Err(failures.into_iter().next().unwrap_or_else(|| Error::NoSnapshot(self.bucket.location(""))));
+        }
+        let why: Vec<String> = failures.iter().map(Error::to_string).collect();
+        Err(Error::NoIntactSnapshot { line, why: why.join("; ") })
+    }
+
+    async fn snapshot(&self, remote: &Remote) -> Result<Archive, Error> {
+        let archive = self.bucket.fetch(&remote.listed.name, self.key).await?;
+        if (archive.header.cluster, archive.header.revision) != (remote.header().cluster, remote.header().revision) {
+            let location = self.bucket.location(&remote.listed.name);
+            return Err(Error::Damaged {
+                location,
+                why: "it is not the snapshot that its description names".to_owned(),
+            });
+        }
+        Ok(archive)
+    }
+
+    async fn is_as_uploaded(&self, remote: &Remote) -> bool {
+        remote.checksum.is_some() && self.bucket.verify_snapshot(remote, true).await.is_ok()
+    }
+
+    /// A snapshot without a description may have had newer data than the base, which was saved at `base_time`.
+    fn note_undescribed(&self, base_time: u64, findings: &mut Findings) {
+        for remote in &self.survey.snapshots {
+            let Some(problem) = &remote.listed.problem else { continue };
+            let may_matter = remote.header().created >= base_time && self.is_early_enough(remote);
+            let list = if may_matter { &mut findings.problems } else { &mut findings.notes };
+            list.push(format!("{}: {problem}", self.bucket.location(&remote.listed.name)));
+        }
+    }
+
+    async fn replay(
+        &self,
+        line: Id,
+        base: Archive,
+        findings: &mut Findings,
+        progress: impl Fn(usize, usize),
+    ) -> Result<Archive, Error> {
+        let mut replay = Replay::new(base, self.time);
+        let log = self.survey.logs.get(&line.0).into_iter().flat_map(|log| log.keys().copied());
+        let later: Vec<Segment> = log.filter(|segment| segment.to > replay.revision()).collect();
+        let (count, mut unread, mut applied) = (later.len(), Vec::new(), Ok(()));
+        let download = |segment: Segment| async move { (segment, self.bucket.get(&segment.name(line.0)).await) };
+        let mut downloads = pin!(stream::iter(later).map(download).buffered(PARALLEL).enumerate());
+        while applied.is_ok()
+            && let Some((at, (segment, encrypted))) = downloads.next().await
+            && replay.needs(segment.from)
+        {
+            let location = self.bucket.location(&segment.name(line.0));
+            match Error::of_object(encrypted)?
+                .and_then(|bytes| self.key.open(location, &bytes, |plain| segment::read(plain)))
+            {
+                Ok(steps) => applied = replay.apply(steps),
+                Err(error) => unread.push((segment, error)),
+            }
+            progress(at + 1, count);
+        }
+        let (revision, last) = (replay.revision(), replay.reached());
+        // Another segment may have had the same changes.
+        let blocking = unread.iter().position(|(segment, _)| segment.to > revision);
+        match (applied.and_then(|()| replay.finish()), blocking) {
+            (Ok(_), Some(at)) if self.time.is_none() => Err(Error::Incomplete { why: unread[at].1.to_string(), last }),
+            (Err(Missing::Gap { .. } | Missing::Ended(_)), Some(at)) => {
+                Err(Error::Incomplete { why: unread[at].1.to_string(), last })
+            }
+            (Err(Missing::Gap { from, to }), None) if self.time.is_none() => {
+                Err(Error::Incomplete { why: format!("the log archive has a gap from {from:.0} to {to:.0}"), last })
+            }
+            (outcome, _) => {
+                findings.notes.extend(unread.iter().map(|(_, error)| error.to_string()));
+                Ok(outcome?)
+            }
+        }
+    }
 }

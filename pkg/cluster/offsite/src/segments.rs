@@ -1,6 +1,18 @@
-//! The names of the log archive's segments.
+//! The segments of the log archive, and their checksums.
+//!
+//! A checksum is the name of an empty object, so one listing returns a thousand of them. It also shows that a segment
+//! is missing at the end of the archive. Version 0.2.0 wrote none.
 
+use std::collections::BTreeMap;
+
+use crate::bucket::Object;
+use crate::checksum::Checksum;
 use crate::{Bucket, Error};
+
+const LOG: &str = "log";
+const CHECKSUMS: &str = "checksums";
+/// The encryption alone needs more.
+const BYTES_MIN: u64 = 200;
 
 /// Sorts by the first revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,24 +24,81 @@ pub(crate) struct Segment {
     pub ended: i64,
 }
 
-fn folder(cluster: u64) -> String {
-    format!("log/{cluster:016x}")
-}
-
 impl Segment {
-    pub fn name(&self, cluster: u64) -> String {
-        format!("{}/{:020}-{:020}-{}.age", folder(cluster), self.from, self.to, self.ended)
+    fn name_in(&self, folder: &str, cluster: u64, ending: &str) -> String {
+        format!("{folder}/{cluster:016x}/{:020}-{:020}-{}.{ending}", self.from, self.to, self.ended)
     }
 
-    fn parse(name: &str) -> Option<Self> {
-        let [from, to, ended] = name.strip_suffix(".age")?.split('-').collect::<Vec<_>>()[..] else { return None };
-        Some(Self { from: from.parse().ok()?, to: to.parse().ok()?, ended: ended.parse().ok()? })
+    pub fn name(&self, cluster: u64) -> String {
+        self.name_in(LOG, cluster, "age")
+    }
+
+    pub fn checksum_name(&self, cluster: u64, checksum: &Checksum) -> String {
+        self.name_in(CHECKSUMS, cluster, &checksum.to_string())
+    }
+
+    /// The cluster, the segment and the ending, if [`Self::name_in`] made this name.
+    fn parse<'a>(folder: &str, name: &'a str) -> Option<(u64, Self, &'a str)> {
+        let (cluster, file) = name.strip_prefix(folder)?.strip_prefix('/')?.split_once('/')?;
+        let (cluster, (span, ending)) = (u64::from_str_radix(cluster, 16).ok()?, file.split_once('.')?);
+        let [from, to, ended] = span.split('-').collect::<Vec<_>>()[..] else { return None };
+        let segment = Self { from: from.parse().ok()?, to: to.parse().ok()?, ended: ended.parse().ok()? };
+        (segment.name_in(folder, cluster, ending) == name).then_some((cluster, segment, ending))
     }
 }
 
-/// The segments of a cluster, in order.
+/// The traces of one segment in the bucket.
+#[derive(Default)]
+pub(crate) struct Stored {
+    pub object: Option<Object>,
+    pub checksum: Option<Checksum>,
+}
+
+/// The segments of one cluster, in order.
+pub(crate) type Log = BTreeMap<Segment, Stored>;
+
+/// The logs of all clusters.
+pub(crate) async fn list_all(bucket: &Bucket) -> Result<BTreeMap<u64, Log>, Error> {
+    // A checksum is written after its segment, so this order shows no new segment as missing.
+    let checksums = bucket.list_below(CHECKSUMS).await?;
+    let mut logs = BTreeMap::<u64, Log>::new();
+    for object in bucket.list_below(LOG).await? {
+        if let Some((cluster, segment, "age")) = Segment::parse(LOG, &object.name) {
+            logs.entry(cluster).or_default().entry(segment).or_default().object = Some(object);
+        }
+    }
+    for (cluster, segment, ending) in checksums.iter().filter_map(|object| Segment::parse(CHECKSUMS, &object.name)) {
+        if let Some(checksum) = Checksum::parse(ending) {
+            logs.entry(cluster).or_default().entry(segment).or_default().checksum = Some(checksum);
+        }
+    }
+    Ok(logs)
+}
+
+/// The segments of a cluster that exist, in order.
 pub(crate) async fn list(bucket: &Bucket, cluster: u64) -> Result<Vec<Segment>, Error> {
-    Ok(bucket.list(&folder(cluster)).await?.iter().filter_map(|name| Segment::parse(name)).collect())
+    let objects = bucket.list_below(&format!("{LOG}/{cluster:016x}")).await?;
+    let parsed = objects.iter().filter_map(|object| Segment::parse(LOG, &object.name));
+    Ok(parsed.filter(|(of, _, ending)| *of == cluster && *ending == "age").map(|(_, segment, _)| segment).collect())
+}
+
+pub(crate) async fn upload(bucket: &Bucket, cluster: u64, segment: Segment, bytes: &[u8]) -> Result<(), Error> {
+    let checksum = bucket.put(&segment.name(cluster), bytes).await?;
+    // A restore does not need the checksum, so the next segments do not wait for it.
+    if let Err(error) = bucket.put_empty(&segment.checksum_name(cluster, &checksum)).await {
+        tracing::warn!(%error, "cannot upload the checksum of a segment");
+    }
+    Ok(())
+}
+
+/// Checks a segment as far as that is possible without the recovery key.
+pub(crate) async fn verify(bucket: &Bucket, name: String, stored: &Stored, rereads: bool) -> Result<(), Error> {
+    match (&stored.object, &stored.checksum) {
+        (None, _) => Err(Error::NotFound(bucket.location(&name))),
+        (Some(object), Some(checksum)) => bucket.verify(object, checksum, rereads).await,
+        (Some(object), None) if object.size < BYTES_MIN => Err(bucket.damaged(object, "it is truncated")),
+        (Some(_), None) => Ok(()),
+    }
 }
 
 /// The segments after the last gap, as one.

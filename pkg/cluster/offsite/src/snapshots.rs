@@ -1,94 +1,184 @@
 //! The snapshots in a bucket.
 
-use std::fs::File;
-use std::io::{self, Seek as _};
-use std::path::Path;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use backup::Archive;
-use backup::folder::{Listed, check_name};
+use backup::folder::{Listed, check_name, time_of};
+use backup::{Archive, Header};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde::{Deserialize, Serialize};
 
-use crate::keys::{self, Recipient, RecoveryKey};
+use crate::bucket::Object;
+use crate::checksum::Checksum;
+use crate::keys::{self, RecoveryKey};
 use crate::{Bucket, Error};
 
 /// How many requests run at once.
 pub(crate) const PARALLEL: usize = 8;
+/// The name of the snapshots from which the log archive starts.
+pub(crate) const BASE: &str = "log-base";
+const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
+/// Enough for the headers of the encryption and of the snapshot.
+const START_BYTES: usize = 256 << 10;
 
-/// A bucket, and the keys for which its new objects are encrypted.
-#[derive(Clone)]
-pub struct Offsite {
-    pub bucket: Bucket,
-    pub recipients: Arc<[Recipient]>,
+/// The contents of `NAME.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Description {
+    #[serde(flatten)]
+    pub listed: Listed,
+    /// Version 0.2.0 wrote none.
+    #[serde(default)]
+    pub checksum: Option<Checksum>,
+    /// The server belonged to another cluster by the time of the upload, so this is no sign that the snapshot's went on.
+    #[serde(default)]
+    pub late: bool,
 }
 
-impl Offsite {
-    /// Encrypts and uploads a snapshot of the local `folder`.
-    pub async fn upload(&self, folder: &Path, snapshot: &Listed) -> Result<(), Error> {
-        let (folder, name, recipients) = (folder.to_owned(), snapshot.name.clone(), self.recipients.clone());
-        let encrypting = tokio::task::spawn_blocking(move || {
-            let mut plain = File::open(folder.join(name))?;
-            let copy = |output: &mut dyn io::Write| io::copy(&mut plain, output).map(drop);
-            let mut encrypted = keys::encrypt(&recipients, tempfile::tempfile_in(folder)?, copy)?;
-            encrypted.rewind().map(|()| encrypted)
-        });
-        let (encrypted, name) = (tokio::fs::File::from_std(encrypting.await??), &snapshot.name);
-        self.bucket.put_from(&format!("{name}.age"), encrypted).await?;
-        self.bucket.put(&format!("{name}.json"), &serde_json::to_vec(snapshot).map_err(io::Error::from)?).await?;
-        tracing::info!(location = self.bucket.location(name), "uploaded a snapshot");
-        Ok(())
+/// A snapshot of which the bucket has the data, the description, or both.
+pub(crate) struct Remote {
+    /// Its problem says why the description cannot be used. The header then has only the time from the name.
+    pub listed: Listed,
+    pub checksum: Option<Checksum>,
+    pub is_late: bool,
+    pub data: Option<Object>,
+    /// When the bucket got the description, in Unix milliseconds.
+    pub described: Option<i64>,
+}
+
+impl Remote {
+    pub fn header(&self) -> &Header {
+        &self.listed.header
     }
+
+    /// Sorts the snapshots of one line. The bucket's clock decides between those of one revision.
+    pub fn order(&self) -> (u64, Option<i64>, u64, &str) {
+        (self.header().revision, self.described, self.header().created, &self.listed.name)
+    }
+
+    pub fn is_base(&self) -> bool {
+        self.listed.is_of(BASE, &self.header().node)
+    }
+}
+
+/// The name of a snapshot, given that of one of its objects.
+pub fn without_ending(name: &str) -> &str {
+    name.strip_suffix(".age").or_else(|| name.strip_suffix(".json")).unwrap_or(name)
 }
 
 impl Bucket {
-    /// Lists the snapshots, oldest first.
+    /// Lists the snapshots, oldest first, each with the damage that shows without the recovery key.
     pub async fn snapshots(&self) -> Result<Vec<Listed>, Error> {
-        let names = self.list("").await?;
-        let has_data = |name: &String| check_name(name).is_ok() && names.binary_search(&format!("{name}.age")).is_ok();
-        let ours = names.iter().filter_map(|name| Some(name.strip_suffix(".json")?.to_owned()));
-        let ours: Vec<String> = ours.filter(has_data).collect();
-        let found: Vec<_> = stream::iter(ours).map(|name| self.describe(name)).buffered(PARALLEL).try_collect().await?;
-        let mut all: Vec<Listed> = found.into_iter().flatten().collect();
-        all.sort_by(|a, b| (a.header.created, &a.name).cmp(&(b.header.created, &b.name)));
+        let judge = |remote: Remote| async move {
+            let damage = match remote.listed.problem {
+                Some(_) => None,
+                None => Error::of_object(self.verify_snapshot(&remote, false).await)?.err(),
+            };
+            let problem = damage.map(|error| error.reason()).or(remote.listed.problem);
+            Ok(Listed { problem, ..remote.listed })
+        };
+        stream::iter(self.remotes(&self.list().await?).await?).map(judge).buffered(PARALLEL).try_collect().await
+    }
+
+    /// The snapshots among the objects of [`Self::list`], oldest first.
+    pub(crate) async fn remotes(&self, objects: &[Object]) -> Result<Vec<Remote>, Error> {
+        let find =
+            |name: String| objects.binary_search_by(|one| one.name.cmp(&name)).ok().map(|at| objects[at].clone());
+        let names: BTreeSet<&str> = objects.iter().map(|object| without_ending(&object.name)).collect();
+        let mut describing = Vec::new();
+        for name in names.into_iter().filter(|name| check_name(name).is_ok()) {
+            let (data, description) = (find(format!("{name}.age")), find(format!("{name}.json")));
+            let count = usize::from(data.is_some()) + usize::from(description.is_some());
+            if count == 2 || (count == 1 && time_of(name).is_some()) {
+                describing.push(self.remote(name.to_owned(), data, description));
+            }
+        }
+        let found: Vec<_> = stream::iter(describing).buffered(PARALLEL).try_collect().await?;
+        let mut all: Vec<Remote> = found.into_iter().flatten().collect();
+        all.sort_by(|a, b| (a.header().created, &a.listed.name).cmp(&(b.header().created, &b.listed.name)));
         Ok(all)
     }
 
-    /// `None` if another server has just deleted it.
-    async fn describe(&self, name: String) -> Result<Option<Listed>, Error> {
-        let text = match self.get(&format!("{name}.json")).await {
-            Err(Error::NotFound(_)) => return Ok(None),
-            outcome => outcome?,
+    /// `None` if another server has just deleted it, or if it is a file of another program.
+    async fn remote(&self, name: String, data: Option<Object>, json: Option<Object>) -> Result<Option<Remote>, Error> {
+        let described = json.as_ref().map(|object| object.modified);
+        let description = match &json {
+            Some(object) => Error::of_object(self.remembered_description(object).await)?,
+            None => Err(Error::NotFound(name.clone())),
         };
-        Ok(Some(match serde_json::from_slice(&text) {
-            Ok(listed) => Listed { name, ..listed },
-            Err(_) => {
-                Listed { name, size: 0, header: Default::default(), problem: Some("its header is damaged".into()) }
+        let why = match description {
+            Ok(Description { listed, checksum, late }) => {
+                let listed = Listed { name, problem: None, ..listed };
+                return Ok(Some(Remote { listed, checksum, is_late: late, data, described }));
             }
-        }))
+            Err(_) if data.is_none() => return Ok(None),
+            Err(Error::NotFound(_)) if json.is_some() => return Ok(None),
+            Err(Error::NotFound(_)) => "it has no description".to_owned(),
+            Err(Error::Damaged { .. }) => "its description is damaged".to_owned(),
+            Err(Error::Bucket { why, .. }) => format!("its description cannot be read: {why}"),
+            Err(error) => return Err(error),
+        };
+        let header = Header { created: time_of(&name).unwrap_or(0), ..Header::default() };
+        let listed = Listed { name, size: data.as_ref().map_or(0, |data| data.size), header, problem: Some(why) };
+        Ok(Some(Remote { listed, checksum: None, is_late: false, data, described }))
+    }
+
+    async fn remembered_description(&self, object: &Object) -> Result<Description, Error> {
+        if let Some(description) = self.memory.descriptions.get(object) {
+            return Ok(description);
+        }
+        let description = self.description(&object.name).await?;
+        self.memory.descriptions.set(object, description.clone());
+        Ok(description)
+    }
+
+    pub(crate) async fn description(&self, object: &str) -> Result<Description, Error> {
+        let text = self.get_start(object, DESCRIPTION_BYTES_MAX).await?;
+        serde_json::from_slice(&text)
+            .map_err(|why| Error::Damaged { location: self.location(object), why: why.to_string() })
+    }
+
+    /// Checks the data of a described snapshot as far as that is possible without the recovery key.
+    pub(crate) async fn verify_snapshot(&self, remote: &Remote, rereads: bool) -> Result<(), Error> {
+        let Some(data) = &remote.data else {
+            return Err(Error::NotFound(self.location(&format!("{}.age", remote.listed.name))));
+        };
+        if let Some(checksum) = &remote.checksum {
+            return self.verify(data, checksum, rereads).await;
+        }
+        if !rereads && self.memory.is_intact.get(data) == Some(true) {
+            return Ok(());
+        }
+        let outcome = self.get_start(&data.name, START_BYTES).await.and_then(|start| {
+            let size = keys::encrypted_size(&start, remote.listed.size);
+            self.compare_size(data, size.ok_or_else(|| self.damaged(data, "it has no header of age"))?)
+        });
+        self.memory.is_intact.set(data, outcome.is_ok());
+        outcome
+    }
+
+    /// Decrypts only the header of a snapshot.
+    pub(crate) async fn fetch_header(&self, name: &str, key: &RecoveryKey) -> Result<Header, Error> {
+        let start = self.get_start(&format!("{name}.age"), START_BYTES).await?;
+        key.open(self.location(name), &start, |plain| backup::archive::read_header(plain))
     }
 
     /// Downloads, decrypts and checks a snapshot.
     pub async fn fetch(&self, name: &str, key: &RecoveryKey) -> Result<Archive, Error> {
         check_name(name)?;
-        let encrypted = self.get(&format!("{name}.age")).await?;
-        key.open(self.location(name), &encrypted, |plain| backup::archive::read(plain))
+        key.open_snapshot(self.location(name), &self.get(&format!("{name}.age")).await?)
     }
 
+    /// Deletes a snapshot, also a damaged one. Fails if there is none.
     pub async fn delete_snapshot(&self, name: &str) -> Result<(), Error> {
         check_name(name)?;
-        self.get(&format!("{name}.json")).await?;
-        self.delete(&format!("{name}.age")).await?;
-        self.delete(&format!("{name}.json")).await
+        let is_part = |object: &Object| object.name != name && without_ending(&object.name) == name;
+        if !self.list().await?.iter().any(is_part) {
+            return Err(Error::NotFound(self.location(name)));
+        }
+        self.delete_objects_of(name).await
     }
 
-    /// Deletes the oldest snapshots that a node saved as `name` until `keep` are left. Returns the deleted ones.
-    pub async fn prune(&self, name: &str, node: &str, keep: usize) -> Result<Vec<String>, Error> {
-        let ours = self.snapshots().await?.into_iter().filter(|listed| listed.is_of(name, node));
-        let mut ours: Vec<String> = ours.map(|listed| listed.name).collect();
-        ours.truncate(ours.len().saturating_sub(keep));
-        for name in &ours {
-            self.delete_snapshot(name).await?;
-        }
-        Ok(ours)
+    pub(crate) async fn delete_objects_of(&self, name: &str) -> Result<(), Error> {
+        self.delete(&format!("{name}.age")).await?;
+        self.delete(&format!("{name}.json")).await
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct Identity {
     id: u64,
     cluster: Mutex<Option<u64>>,
     /// The cluster's previous numbers, from before it was restored or reset.
-    earlier: Vec<u64>,
+    earlier: Mutex<Vec<u64>>,
     /// Where the cluster's number is stored.
     directory: Option<PathBuf>,
     standing: watch::Sender<Standing>,
@@ -36,12 +36,19 @@ enum Standing {
 impl Identity {
     pub(crate) fn new(id: u64, cluster: Option<u64>, directory: Option<PathBuf>) -> Self {
         let standing = watch::Sender::new(Standing::Member);
-        Self { id, cluster: Mutex::new(cluster), earlier: Vec::new(), directory, standing, listed: Mutex::default() }
+        Self {
+            id,
+            cluster: Mutex::new(cluster),
+            earlier: Mutex::default(),
+            directory,
+            standing,
+            listed: Mutex::default(),
+        }
     }
 
     /// Sets the clusters that this one has replaced, so that their servers are recognized.
     pub(crate) fn after(self, earlier: Vec<u64>) -> Self {
-        Self { earlier, ..self }
+        Self { earlier: Mutex::new(earlier), ..self }
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -67,13 +74,26 @@ impl Identity {
         Ok(cluster)
     }
 
-    pub(crate) fn earlier(&self) -> &[u64] {
-        &self.earlier
+    pub(crate) fn earlier(&self) -> Vec<u64> {
+        self.earlier.lock().clone()
+    }
+
+    /// Stores the previous numbers that a joiner has learned from its group.
+    pub(crate) fn learn_earlier(&self, earlier: &[u64]) -> Result<(), directory::OpenError> {
+        let (cluster_id, mut known) = (self.cluster(), self.earlier.lock());
+        if *known == earlier || cluster_id.is_none() {
+            return Ok(());
+        }
+        if let Some(path) = &self.directory {
+            directory::write_marker(path, &Marker { node_id: self.id, cluster_id, earlier: earlier.to_vec() })?;
+        }
+        *known = earlier.to_vec();
+        Ok(())
     }
 
     /// Whether this cluster has replaced the given one.
     pub(crate) fn replaces(&self, cluster: u64) -> bool {
-        self.earlier.contains(&cluster)
+        self.earlier.lock().contains(&cluster)
     }
 
     /// Records the log position of a membership that includes this member. If a later one does not include it, it was

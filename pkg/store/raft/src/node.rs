@@ -138,7 +138,12 @@ impl Node {
 
     /// The cluster's previous numbers, from before it was restored or reset, newest first.
     pub fn earlier_clusters(&self) -> Vec<u64> {
-        self.core.identity.earlier().to_vec()
+        self.core.identity.earlier()
+    }
+
+    /// Replaces [`Self::earlier_clusters`], also in the data directory.
+    pub fn learn_earlier_clusters(&self, earlier: &[u64]) -> Result<(), OpenError> {
+        self.core.identity.learn_earlier(earlier)
     }
 
     /// The identities of all members, as far as this one knows.

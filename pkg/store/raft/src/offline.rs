@@ -109,12 +109,22 @@ pub fn read(path: &Path) -> Result<Found, OpenError> {
 /// Creates the store of a new cluster's only member in `path`, which must be empty or missing. `earlier` holds the
 /// cluster's previous numbers. Durable on return.
 pub fn create(path: &Path, state: &mvcc::Snapshot, earlier: Vec<u64>) -> Result<Owner, OpenError> {
+    create_as(path, state, new_cluster_id(), earlier)
+}
+
+/// A number for [`create_as`].
+pub fn new_cluster_id() -> u64 {
+    unlikely_twice()
+}
+
+/// Like [`create`], for a state that already mentions the new cluster's number.
+pub fn create_as(path: &Path, state: &mvcc::Snapshot, cluster: u64, earlier: Vec<u64>) -> Result<Owner, OpenError> {
     let io = |source| OpenError::io(path, source);
     if path.exists() && std::fs::read_dir(path).map_err(io)?.next().is_some() {
         return Err(OpenError::Foreign { path: path.to_owned(), found: "it is not empty".to_owned() });
     }
     let directory = DataDirectory::open(path)?;
-    let marker = Marker { node_id: directory.node_id(), cluster_id: Some(unlikely_twice()), earlier };
+    let marker = Marker { node_id: directory.node_id(), cluster_id: Some(cluster), earlier };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(path.to_owned()));
     let first = LogId::new_term_index(FIRST_TERM, FIRST_INDEX);
     write_checkpoint(&disk, state, first, marker.node_id).map_err(|error| match error {

@@ -11,7 +11,7 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         if self.labels.is_empty() && self.fields.is_empty() {
             return Bytes::new();
         }

@@ -29,6 +29,11 @@ impl Storage {
         self.node().earlier_clusters()
     }
 
+    /// Replaces [`Self::earlier_clusters`], also in the data directory.
+    pub fn learn_earlier_clusters(&self, earlier: &[u64]) -> Result<(), raft::OpenError> {
+        self.node().learn_earlier_clusters(earlier)
+    }
+
     /// The identities of all servers, as far as this one knows.
     pub fn member_ids(&self) -> Vec<u64> {
         self.node().member_ids()

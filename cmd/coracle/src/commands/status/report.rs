@@ -14,6 +14,9 @@ pub struct Report {
     servers: Vec<Server>,
     /// Whether writes go on if any one server stops.
     may_stop_one: bool,
+    /// The check of the bucket that the server made for this report.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    backups: Value,
     pub problems: Vec<String>,
 }
 
@@ -104,7 +107,16 @@ impl Report {
             let name = own["name"].as_str().unwrap_or_default();
             problems.extend(items(&own["warnings"]).filter_map(text).map(|warning| format!("{name}: {warning}")));
         }
-        Self { servers, may_stop_one: serving > majority, problems }
+        Self { servers, may_stop_one: serving > majority, backups: Value::Null, problems }
+    }
+
+    /// Adds a check of the bucket, which replaces the leader's older one.
+    pub fn with_backups(mut self, backups: Value) -> Self {
+        if backups["checkedAt"].is_string() {
+            self.problems.retain(|problem| !problem.contains(offsite::check::PREFIX));
+        }
+        self.problems.extend(items(&backups["problems"]).filter_map(text));
+        Self { backups, ..self }
     }
 }
 
@@ -128,6 +140,9 @@ impl fmt::Display for Report {
                 f,
                 "{voters} servers vote: they tolerate no more failures than {fewer}. An odd number is better."
             )?;
+        }
+        if let Some((location, time)) = text(&self.backups["location"]).zip(text(&self.backups["restoresTo"])) {
+            writeln!(f, "The backups in {location} reach {time}; their sizes and checksums were checked just now.")?;
         }
         Ok(())
     }
@@ -176,6 +191,16 @@ mod tests {
             assert_eq!(report.servers[1].lag, Some(6));
             assert!(report.to_string().contains("Only b may be stopped"), "{report}");
         }
+    }
+
+    #[test]
+    fn a_new_check_of_the_bucket_replaces_the_leaders_last_one() {
+        let (group, mut store) = answers(&["a"]);
+        store["members"][0]["warnings"] = json!([format!("{}it was empty", offsite::check::PREFIX)]);
+        let problems = |backups| Report::new(&group, &store, true).with_backups(backups).problems;
+        assert!(problems(Value::Null)[0].ends_with("it was empty"));
+        assert!(problems(json!({ "checkedAt": "now", "problems": [] })).is_empty());
+        assert_eq!(problems(json!({ "checkedAt": "now", "problems": ["it is damaged"] })), ["it is damaged"]);
     }
 
     #[test]

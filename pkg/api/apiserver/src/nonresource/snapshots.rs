@@ -3,6 +3,7 @@
 //! | Method and path | Purpose |
 //! |---|---|
 //! | `GET /v1-coracle/snapshots` | lists all snapshots |
+//! | `GET /v1-coracle/snapshots/check` | checks the backups in the bucket |
 //! | `POST /v1-coracle/snapshots` | saves one: `{"name": …}`, while the client waits |
 //! | `DELETE /v1-coracle/snapshots` | deletes the oldest of a name: `{"name": …, "retention": …}` |
 //! | `DELETE /v1-coracle/snapshots/NAME` | deletes one |
@@ -19,7 +20,7 @@ use serde_json::Value;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::negotiate::Format;
 use crate::http::respond::{self, Response};
-use crate::state::snapshots::{PATH, Saving};
+use crate::state::snapshots::{CHECK, PATH, Saving};
 use crate::state::{Context, method_not_allowed};
 
 /// Returns true for the paths of this module.
@@ -35,6 +36,7 @@ pub async fn serve(context: &Context<'_>, path: &str, body: RequestBody) -> ApiR
     let Some(snapshots) = &context.server.config.snapshots else { return Err(ApiError::page_not_found()) };
     let answer = match (&context.parts.method, name_in(path)) {
         (&Method::GET, None) => snapshots.list().await?,
+        (&Method::GET, Some(CHECK)) => snapshots.check().await,
         (&Method::POST, None) => {
             let request = request(body).await?;
             tracing::info!(user = context.user.name, "saving a snapshot");

@@ -47,6 +47,9 @@ pub struct Header {
     pub cluster: Option<u64>,
     /// The ids that the cluster had before it was restored or reset, newest first.
     pub earlier: Vec<u64>,
+    /// The restore or reset with which the cluster began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<crate::lineage::Start>,
     /// The settings that all servers of the cluster share, by flag.
     pub settings: BTreeMap<String, String>,
 }

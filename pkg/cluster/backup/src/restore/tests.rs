@@ -8,6 +8,7 @@ use mvcc::{Limits, Operation, Store, Transaction};
 
 use super::*;
 use crate::archive::Contents;
+use crate::archive::Header;
 use crate::folder;
 
 const NOW: u64 = 1_795_000_000;
@@ -53,7 +54,7 @@ impl Site {
     }
 
     fn restore(&self, name: &str, now: u64) -> Result<Restored, Error> {
-        restore((&self.snapshot, open(&self.snapshot)?), &self.data(name), now, &mut drop)
+        restore((&self.snapshot, open(&self.snapshot)?), None, &self.data(name), now, &mut drop)
     }
 }
 
@@ -74,8 +75,8 @@ async fn a_snapshot_can_be_restored_twice() {
     assert_eq!(first.owner.earlier, [7, 6]);
     let node = started(&data).await;
     let wanted = ["/default/kube-scheduler", "/kube-system/somebody-else"].map(|lease| format!("{LEASES}{lease}"));
-    assert_eq!(keys(&node.store().snapshot())[..2], wanted);
-    assert_eq!(node.store().snapshot().len(), 3, "stale Leases are gone");
+    assert_eq!(keys(&node.store().snapshot())[1..3], wanted);
+    assert_eq!(lineage::count_objects(&node.store().snapshot()), 3, "stale Leases are gone");
     let in_use = site.restore("data", NOW).unwrap_err().to_string();
     assert!(in_use.contains("in use by process"), "{in_use}");
     node.shutdown().await;
@@ -168,7 +169,7 @@ async fn a_reset_server_keeps_its_data() {
     let aside = revived.aside.unwrap().path;
     assert_eq!(offline::owner(&aside).unwrap().map(|owner| owner.cluster), Some(first.owner.cluster));
     let node = started(&data).await;
-    assert_eq!(node.store().snapshot().len(), first.objects);
+    assert_eq!(lineage::count_objects(&node.store().snapshot()), first.objects);
     node.shutdown().await;
 }
 
@@ -186,7 +187,7 @@ async fn a_restore_interrupted_between_steps_changes_nothing() {
             step += 1;
         };
         let archive = open(&site.snapshot).unwrap();
-        let run = || restore((&site.snapshot, archive), &site.data("data"), NOW + 1, &mut crash);
+        let run = || restore((&site.snapshot, archive), None, &site.data("data"), NOW + 1, &mut crash);
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).unwrap_err();
         assert_eq!(tree(&site.data("data/server")), before);
         assert!(site.data("data/server.new").exists() && half_done(&site.data("data")).is_none());

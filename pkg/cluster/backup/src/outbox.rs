@@ -1,0 +1,39 @@
+//! Marks the snapshots that wait for their upload. A mark is an empty file beside the snapshot, so it outlasts a restart.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use crate::Error;
+use crate::folder::{self, Listed};
+
+const SUFFIX: &str = ".upload";
+
+fn mark(folder: &Path, name: &str) -> PathBuf {
+    folder.join(format!(".{name}{SUFFIX}"))
+}
+
+pub(crate) fn add(folder: &Path, name: &str) -> Result<(), Error> {
+    let path = mark(folder, name);
+    let created = File::create(&path).and_then(|_| File::open(folder)?.sync_all());
+    created.map_err(Error::io(&path))
+}
+
+pub(crate) fn remove(folder: &Path, name: &str) -> Result<(), Error> {
+    let path = mark(folder, name);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io(&path)(error)),
+        _ => Ok(()),
+    }
+}
+
+/// The marked snapshots, oldest first. Removes the marks of those that were deleted.
+pub(crate) fn list(folder: &Path) -> Result<Vec<Listed>, Error> {
+    let (names, mut all) = (folder::names(folder)?, folder::list(folder)?);
+    let marked: Vec<&str> = names.iter().filter_map(|name| name.strip_prefix('.')?.strip_suffix(SUFFIX)).collect();
+    all.retain(|one| marked.contains(&&*one.name));
+    for name in marked.into_iter().filter(|name| all.iter().all(|one| one.name != *name)) {
+        remove(folder, name)?;
+    }
+    Ok(all)
+}

@@ -1,0 +1,193 @@
+//! Real stores, and a bucket in memory.
+#![allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
+
+mod archive;
+mod damage;
+mod restores;
+mod snapshots;
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use backup::folder::Listed;
+use backup::schedule::Schedule;
+use backup::{SnapshotKeeper, keeper};
+use component_base::Shutdown;
+use jiff::Timestamp;
+use object_store::memory::InMemory;
+use serde_json::json;
+use storage::{Attributes, NewObject, Storage};
+
+use crate::archiver::Archiver;
+use crate::moment::{self, Fetched, Findings, Wanted};
+use crate::segments;
+use crate::uploader::Uploader;
+use crate::{Bucket, Error, Offsite, RecoveryKey};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A server with the node name `n`.
+struct World {
+    offsite: Offsite,
+    keeper: SnapshotKeeper,
+    key: Arc<RecoveryKey>,
+    reasons: Mutex<Vec<String>>,
+    _folder: tempfile::TempDir,
+}
+
+impl World {
+    async fn new() -> Self {
+        let (folder, (secret, public)) = (tempfile::tempdir().unwrap(), RecoveryKey::generate());
+        std::fs::create_dir(folder.path().join("server")).unwrap();
+        std::fs::write(folder.path().join("server/token"), "a-token").unwrap();
+        let bucket = Bucket::on(Arc::new(InMemory::new()), "b", "a/folder".into(), LIMIT);
+        // As Windows saves it.
+        let key = RecoveryKey::parse(&secret.replace('\n', "\r\n")).unwrap();
+        Self::open(folder, Offsite::new(bucket, [public].into()), Arc::new(key)).await
+    }
+
+    async fn open(folder: tempfile::TempDir, offsite: Offsite, key: Arc<RecoveryKey>) -> Self {
+        let server = folder.path().join("server");
+        let keeper = SnapshotKeeper::new(keeper::Source {
+            storage: Storage::open(storage::Config::new(server.join("db"))).await.unwrap(),
+            pki: pki::Pki::load_or_create(&server.join("tls"), &pki::Options::default()).unwrap(),
+            token: server.join("token"),
+            folder: folder.path().join("snapshots"),
+            node: "n".to_owned(),
+            settings: Default::default(),
+            uploads: true,
+        });
+        Self { offsite, keeper, key, reasons: Mutex::default(), _folder: folder }
+    }
+
+    /// Another server with the same settings. Unless the restore `sees_bucket`, it is like one from a local file.
+    async fn restored(&self, wanted: Wanted, sees_bucket: bool) -> Self {
+        let (folder, Fetched { archive, replaces }) =
+            (tempfile::tempdir().unwrap(), self.fetch(wanted).await.0.unwrap());
+        let (replaces, now) = (sees_bucket.then_some(replaces), Timestamp::now().as_second().cast_unsigned());
+        backup::drill::restore_and_open((Path::new("log"), archive), replaces, folder.path(), now).unwrap();
+        Self::open(folder, Offsite::new(self.bucket().clone(), self.offsite.recipients.clone()), self.key.clone()).await
+    }
+
+    fn bucket(&self) -> &Bucket {
+        &self.offsite.bucket
+    }
+
+    fn cluster(&self) -> u64 {
+        self.keeper.storage().cluster_id().unwrap_or(0)
+    }
+
+    async fn write(&self, name: &str) {
+        let object = NewObject::encode(&json!({"metadata": {"name": name}}), Attributes::default());
+        self.keeper.storage().create(&format!("/registry/things/{name}"), object).await.unwrap();
+    }
+
+    /// Saves and uploads a snapshot. Returns it with its name in the bucket.
+    async fn upload(&self, name: &str) -> Listed {
+        let saved = self.keeper.save(name, Arc::default()).await.unwrap();
+        Listed { name: self.offsite.upload(&self.keeper, &saved).await.unwrap(), ..saved }
+    }
+
+    fn report(&self) -> impl Fn(&str, &str) {
+        |reason, _| self.reasons.lock().unwrap().push(reason.to_owned())
+    }
+
+    fn has_reported(&self, reason: &str) -> bool {
+        self.reasons.lock().unwrap().iter().any(|reported| reported == reason)
+    }
+
+    /// With a log archive there is no schedule, and the reverse. The bucket keeps one scheduled snapshot.
+    fn uploader(
+        &self,
+        log_retention: Option<Duration>,
+    ) -> Uploader<impl Fn(Timestamp) -> Option<Timestamp>, impl Fn(&str, &str)> {
+        Uploader {
+            offsite: self.offsite.clone(),
+            keeper: self.keeper.clone(),
+            schedule: Schedule {
+                next_time: |after: Timestamp| Some(after + HOUR),
+                name: "snapshot".to_owned(),
+                retention: 1,
+            },
+            is_scheduled: log_retention.is_none(),
+            retention: 1,
+            log_retention,
+            check_interval: Duration::from_millis(50),
+            report: self.report(),
+        }
+    }
+
+    fn archiver(&self, interval: Duration) -> Archiver<impl Fn(&str, &str)> {
+        Archiver { offsite: self.offsite.clone(), keeper: self.keeper.clone(), interval, report: self.report() }
+    }
+
+    /// Runs the server's loops until `work` ends.
+    async fn serve(&self, log_retention: Option<Duration>, work: impl Future<Output = ()>) {
+        let (archiver, uploader, never) =
+            (self.archiver(Duration::ZERO), self.uploader(log_retention), Shutdown::new());
+        tokio::select! {
+            () = archiver.run(&never), if log_retention.is_some() => panic!("it ended"),
+            () = uploader.run() => panic!("it ended"),
+            () = work => {}
+        }
+        self.offsite.signals.log_continues_from(None);
+    }
+
+    /// Runs the loops until a write is in the bucket.
+    async fn archive(&self, name: &str) {
+        self.serve(Some(HOUR), async {
+            eventually(async || self.is_in_bucket().await).await;
+            self.write(name).await;
+            eventually(async || self.is_in_bucket().await).await;
+        })
+        .await;
+    }
+
+    /// Whether this server's line gives its present state.
+    async fn is_in_bucket(&self) -> bool {
+        let found = self.fetch(Wanted { time: None, line: Some(crate::lines::Id(self.cluster())) }).await.0;
+        found.is_ok_and(|found| found.archive.state.digest() == self.keeper.storage().state().digest())
+    }
+
+    async fn fetch(&self, wanted: Wanted) -> (Result<Fetched, Error>, Findings) {
+        let mut findings = Findings::default();
+        (moment::fetch(self.bucket(), &self.key, wanted, &mut findings, |_, _| {}).await, findings)
+    }
+
+    async fn latest(&self) -> Result<backup::Archive, Error> {
+        self.fetch(Wanted::default()).await.0.map(|found| found.archive)
+    }
+
+    /// What `coracle status` would say.
+    async fn problems(&self) -> String {
+        self.offsite.check(&self.keeper).await.problems.join("; ")
+    }
+
+    async fn names(&self) -> Vec<String> {
+        self.bucket().snapshots().await.unwrap().into_iter().map(|one| one.name).collect()
+    }
+
+    async fn segments(&self) -> Vec<String> {
+        let all = segments::list(self.bucket(), self.cluster()).await.unwrap();
+        all.iter().map(|segment| segment.name(self.cluster())).collect()
+    }
+
+    async fn change(&self, object: &str, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = self.bucket().get(object).await.unwrap().to_vec();
+        change(&mut bytes);
+        self.bucket().put(object, &bytes).await.unwrap();
+    }
+}
+
+async fn eventually(holds: impl AsyncFn() -> bool) {
+    let mut looks = tokio::time::interval(Duration::from_millis(20));
+    let waiting = async {
+        while !holds().await {
+            looks.tick().await;
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(LIMIT, waiting).await.unwrap();
+}

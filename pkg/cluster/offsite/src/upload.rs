@@ -1,0 +1,111 @@
+//! Uploads one snapshot.
+
+use std::fs::File;
+use std::io::{self, BufReader, Seek as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use backup::folder::{Listed, time_of};
+use backup::{Header, Lineage, SnapshotKeeper};
+
+use crate::keys::{self, Recipient};
+use crate::signals::Signals;
+use crate::snapshots::Description;
+use crate::{Bucket, Error, Survey};
+
+/// How many names a snapshot tries.
+const NAMES_MAX: u64 = 8;
+
+/// A server's bucket, and the keys for which its new objects are encrypted.
+#[derive(Clone)]
+pub struct Offsite {
+    pub bucket: Bucket,
+    pub(crate) recipients: Arc<[Recipient]>,
+    pub(crate) signals: Arc<Signals>,
+    /// A client's request and the uploader may both try to upload the same snapshot.
+    uploading: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Offsite {
+    pub fn new(bucket: Bucket, recipients: Arc<[Recipient]>) -> Self {
+        Self { bucket, recipients, signals: Arc::default(), uploading: Arc::default() }
+    }
+
+    /// Encrypts and uploads a snapshot of this server, unless the bucket has it. Returns its name there.
+    pub async fn upload(&self, keeper: &SnapshotKeeper, snapshot: &Listed) -> Result<String, Error> {
+        let _only = self.uploading.lock().await;
+        let mut lineage = Lineage::of(keeper.storage());
+        if lineage.start.as_ref().is_some_and(|start| start.replaces.is_none()) {
+            lineage = record_lineage(keeper, &self.bucket.survey().await?).await?;
+        }
+        let (name, is_there) = self.name_for(snapshot).await?;
+        if !is_there {
+            let (folder, local, recipients) =
+                (keeper.folder().to_owned(), snapshot.name.clone(), self.recipients.clone());
+            let encrypted = tokio::task::spawn_blocking(move || encrypt(&folder, &local, &recipients)).await??;
+            let checksum = self.bucket.put_from(&format!("{name}.age"), tokio::fs::File::from_std(encrypted)).await?;
+            let (mut header, late) = (snapshot.header.clone(), snapshot.header.cluster != Some(lineage.cluster));
+            if !late {
+                header = Header { earlier: lineage.earlier, start: lineage.start, ..header };
+            }
+            let listed = Listed { name: name.clone(), header, ..snapshot.clone() };
+            let text = serde_json::to_vec(&Description { listed, checksum: Some(checksum), late });
+            self.bucket.put(&format!("{name}.json"), &text.map_err(io::Error::from)?).await?;
+            tracing::info!(location = self.bucket.location(&name), "uploaded a snapshot");
+        }
+        keeper.end_upload(&snapshot.name).await?;
+        Ok(name)
+    }
+
+    /// A name that replaces no other snapshot, and whether the bucket already has this one under it. Another line may
+    /// have a node of the same name, and the same schedule.
+    async fn name_for(&self, snapshot: &Listed) -> Result<(String, bool), Error> {
+        let (objects, time) = (self.bucket.list().await?, time_of(&snapshot.name).unwrap_or(0));
+        let stem = snapshot.name.rsplit_once('-').map_or(&*snapshot.name, |(stem, _)| stem);
+        let identity = |header: &Header| (header.cluster, header.revision, header.created);
+        for name in (time..time + NAMES_MAX).map(|time| format!("{stem}-{time}")) {
+            let json = format!("{name}.json");
+            if objects.iter().all(|object| object.name != json) {
+                return Ok((name, false));
+            }
+            let own: Vec<_> = objects.iter().filter(|one| crate::without_ending(&one.name) == name).cloned().collect();
+            for remote in self.bucket.remotes(&own).await? {
+                if identity(remote.header()) == identity(&snapshot.header)
+                    && self.bucket.verify_snapshot(&remote, false).await.is_ok()
+                {
+                    return Ok((name, true));
+                }
+            }
+        }
+        Err(Error::NameTaken(self.bucket.location(&snapshot.name)))
+    }
+}
+
+/// Returns a nameless file. The snapshot may have waited for long, so it is checked again.
+fn encrypt(folder: &Path, name: &str, recipients: &[Recipient]) -> Result<File, Error> {
+    let path = folder.join(name);
+    let mut plain = File::open(&path)?;
+    let checked = backup::archive::check(BufReader::new(&plain), |_| Ok(()));
+    checked.map_err(|why| backup::Error::Archive { path, why })?;
+    plain.rewind()?;
+    let copy = |output: &mut dyn io::Write| io::copy(&mut plain, output).map(drop);
+    let mut encrypted = keys::encrypt(recipients, tempfile::tempfile_in(folder)?, copy)?;
+    encrypted.rewind()?;
+    Ok(encrypted)
+}
+
+/// Completes the cluster's lineage from the bucket: the lines that it replaces, if its restore has not seen the bucket,
+/// and earlier IDs that only its backups remember.
+pub(crate) async fn record_lineage(keeper: &SnapshotKeeper, survey: &Survey) -> Result<Lineage, Error> {
+    let complete = |lineage: &mut Lineage| {
+        for id in lineage.ids() {
+            lineage.add_earlier(survey.lines.get(id).map_or(&[], |line| &line.earlier));
+        }
+        if let Some(start) = lineage.start.as_mut().filter(|start| start.replaces.is_none()) {
+            start.replaces = Some(survey.lines.replaced_by(&lineage.earlier, Some(lineage.cluster)));
+        }
+    };
+    let (known, mut completed) = (Lineage::of(keeper.storage()), Lineage::of(keeper.storage()));
+    complete(&mut completed);
+    if completed == known { Ok(known) } else { Ok(Lineage::update(keeper.storage(), complete).await?) }
+}
