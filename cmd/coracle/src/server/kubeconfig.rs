@@ -25,11 +25,10 @@ pub fn write(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent).with_context(named)?;
     }
-    let written = pki::write_private(path, text.as_bytes());
-    // On a full disk, the file of the last start will do.
-    let kept = written.is_err() && std::fs::read_to_string(path).is_ok_and(|old| old == text);
+    // On a full disk, too, the file of the last start will do.
+    let kept = std::fs::read_to_string(path).is_ok_and(|old| old == text);
     if !kept {
-        written.with_context(named)?;
+        pki::write_private(path, text.as_bytes()).with_context(named)?;
     }
     if api.write_kubeconfig_group.is_some() {
         std::os::unix::fs::chown(path, None, api.write_kubeconfig_group).with_context(named)?;

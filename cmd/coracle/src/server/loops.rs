@@ -6,11 +6,10 @@ use std::time::Duration;
 use client::Client;
 use client::election::Timings;
 use component_base::Shutdown;
-use component_base::clock::{Jumps, SystemClock};
+use component_base::clock::{self, SystemClock};
 use component_base::task::supervise_to_end;
 use families::PerFamily;
 use ipnet::IpNet;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::server::quota_usage::AdmissionUsage;
@@ -37,25 +36,6 @@ pub struct Controllers {
     pub load_balancer: Option<controller::LoadBalancerSettings>,
 }
 
-/// Returns a channel that changes whenever the system's clock is set.
-fn follow_clock(shutdown: &Shutdown) -> watch::Receiver<()> {
-    let (sender, receiver) = watch::channel(());
-    let stop = shutdown.clone();
-    shutdown.spawn(async move {
-        let mut jumps = match Jumps::watch() {
-            Ok(jumps) => jumps,
-            Err(error) => {
-                return tracing::warn!(%error, "cannot watch the clock; if it is set, controllers may be late");
-            }
-        };
-        while let Some(Ok(())) = stop.race(jumps.next()).await {
-            tracing::info!("system clock was changed; controllers look again at what is due");
-            sender.send_replace(());
-        }
-    });
-    receiver
-}
-
 pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &Shutdown) -> JoinHandle<()> {
     let config = controller::Config {
         client: controllers.client,
@@ -73,7 +53,7 @@ pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &
         local_storage: controllers.local_storage,
         load_balancer: controllers.load_balancer,
         clock: Arc::new(SystemClock),
-        jumps: follow_clock(shutdown),
+        jumps: clock::jumps(),
     };
     let stop = shutdown.clone();
     supervise_to_end("controllers", shutdown, move || controller::run(config.clone(), stop.clone()))

@@ -1,15 +1,23 @@
-//! Clocks as a parameter, so that time-dependent code can be tested without sleeping, and common moments for periodic
-//! work.
+//! Clocks as a parameter, so that time-dependent code can be tested without sleeping, common moments for periodic work,
+//! and waiting for a time of day.
+//!
+//! Timers count the time for which the machine runs. A delay that comes from a time of day is therefore wrong after the
+//! clock is set or the machine was suspended: use [`sleep_until`], or compute it again after each of the [`jumps`].
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::os::fd::OwnedFd;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
-use tokio::io::unix::AsyncFd;
+use tokio::sync::watch;
+
+/// How often the wall clock is compared with the monotonic one, for jumps that the kernel does not report.
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
+/// A smaller change of their difference may come from a pause between the two readings.
+const JUMP_MIN: Duration = Duration::from_secs(2);
 
 /// Monotonic and wall-clock time.
 pub trait Clock: Send + Sync + 'static {
@@ -55,44 +63,97 @@ fn until_multiple(elapsed: Duration, period: Duration) -> Duration {
     if left < period / 50 { left + period } else { left }
 }
 
-/// Reports jumps of the wall clock, not its gradual correction. The kernel signals them, so waiting costs nothing.
-#[derive(Debug)]
-pub struct Jumps(AsyncFd<OwnedFd>);
+/// Changes when the wall clock is set, forward or back, and when the machine returns from a suspension. The gradual
+/// correction of a clock is no jump.
+pub fn jumps() -> watch::Receiver<()> {
+    static WATCHING: OnceLock<()> = OnceLock::new();
+    let receiver = JUMPS.sender.subscribe();
+    WATCHING.get_or_init(|| {
+        watch_in_thread("clock-set", follow_kernel);
+        watch_in_thread("clock-compare", compare_clocks);
+    });
+    receiver
+}
 
-impl Jumps {
-    // `AsyncFd::new` is deprecated in favour of an `unsafe` constructor. Its condition holds here: an `OwnedFd` stays
-    // open as long as its owner.
-    #[allow(deprecated)]
-    pub fn watch() -> io::Result<Self> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = rustix::time::timerfd_create(TimerfdClockId::Realtime, flags)?;
-        arm(&timer)?;
-        Ok(Self(AsyncFd::new(timer)?))
+/// Returns when the wall clock shows `time` or a later one, however it gets there.
+pub async fn sleep_until(time: SystemTime) {
+    sleep_until_on(time, SystemTime::now, jumps()).await;
+}
+
+async fn sleep_until_on(time: SystemTime, now: impl Fn() -> SystemTime, mut jumps: watch::Receiver<()>) {
+    while let Some(left) = time.duration_since(now()).ok().filter(|left| !left.is_zero()) {
+        let _ = tokio::time::timeout(left, jumps.changed()).await;
+    }
+}
+
+struct Jumps {
+    sender: watch::Sender<()>,
+    /// The clocks after the last jump.
+    last: Mutex<Reading>,
+}
+
+static JUMPS: LazyLock<Jumps> =
+    LazyLock::new(|| Jumps { sender: watch::Sender::new(()), last: Mutex::new(Reading::of(&SystemClock)) });
+
+#[derive(Clone, Copy)]
+struct Reading {
+    monotonic: Instant,
+    wall: Duration,
+}
+
+impl Reading {
+    fn of(clock: &impl Clock) -> Self {
+        Self { monotonic: clock.now(), wall: clock.wall() }
     }
 
-    /// Returns after the next jump. Jumps between two calls are not missed.
-    pub async fn next(&mut self) -> io::Result<()> {
-        loop {
-            let mut ready = self.0.readable().await?;
-            match rustix::io::read(self.0.get_ref(), &mut [0; 8]) {
-                Err(Errno::AGAIN) => ready.clear_ready(),
-                Err(Errno::INTR) => {}
-                // A jump cancelled the timer or moved the clock past it.
-                Err(Errno::CANCELED) | Ok(_) => return arm(self.0.get_ref()),
-                Err(error) => return Err(error.into()),
-            }
+    fn has_jumped_since(self, earlier: Self) -> bool {
+        (earlier.wall + self.monotonic.duration_since(earlier.monotonic)).abs_diff(self.wall) >= JUMP_MIN
+    }
+}
+
+/// Tells the subscribers if `is_jump` holds for the clocks now and after the last jump.
+fn announce(is_jump: impl FnOnce(Reading, Reading) -> bool) {
+    let mut last = JUMPS.last.lock();
+    let now = Reading::of(&SystemClock);
+    if is_jump(now, *last) {
+        *last = now;
+        tracing::info!("system clock was changed; looking again at what is due");
+        JUMPS.sender.send_replace(());
+    }
+}
+
+/// A thread, so that the watch does not end with the runtime of its first subscriber.
+fn watch_in_thread(name: &str, watch: fn() -> io::Result<()>) {
+    let warn =
+        |error: io::Error| tracing::warn!(%error, "cannot watch the clock; if it is set, timed work may be late");
+    if let Err(error) = std::thread::Builder::new().name(name.to_owned()).spawn(move || watch().map_err(warn)) {
+        warn(error);
+    }
+}
+
+/// The kernel cancels this timer at once when the clock is set. Its time never comes.
+fn follow_kernel() -> io::Result<()> {
+    const YEAR_2200: i64 = 7_258_118_400;
+    let timer = rustix::time::timerfd_create(TimerfdClockId::Realtime, TimerfdFlags::CLOEXEC)?;
+    let none = Timespec { tv_sec: 0, tv_nsec: 0 };
+    let never = Itimerspec { it_interval: none, it_value: Timespec { tv_sec: YEAR_2200, tv_nsec: 0 } };
+    rustix::time::timerfd_settime(&timer, TimerfdTimerFlags::ABSTIME | TimerfdTimerFlags::CANCEL_ON_SET, &never)?;
+    loop {
+        match rustix::io::read(&timer, &mut [0; 8]) {
+            Err(Errno::INTR) => {}
+            // The timer stays armed.
+            Err(Errno::CANCELED) | Ok(_) => announce(|_, _| true),
+            Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// Arms the timer for a time that never comes; it exists only to be cancelled.
-fn arm(timer: &OwnedFd) -> io::Result<()> {
-    const YEAR_2200: i64 = 7_258_118_400;
-    let none = Timespec { tv_sec: 0, tv_nsec: 0 };
-    let flags = TimerfdTimerFlags::ABSTIME | TimerfdTimerFlags::CANCEL_ON_SET;
-    let never = Itimerspec { it_interval: none, it_value: Timespec { tv_sec: YEAR_2200, tv_nsec: 0 } };
-    rustix::time::timerfd_settime(timer, flags, &never)?;
-    Ok(())
+/// Sandboxes and preloaded libraries change the time of a process without the kernel's timers.
+fn compare_clocks() -> io::Result<()> {
+    loop {
+        std::thread::sleep(until_beat(COMPARE_EVERY));
+        announce(Reading::has_jumped_since);
+    }
 }
 
 #[cfg(test)]
@@ -109,10 +170,30 @@ mod tests {
         assert_eq!(at(9_999, 10), 20_000, "a timer that fired early does not fire twice");
     }
 
-    #[tokio::test]
-    async fn a_clock_that_goes_on_is_no_jump() {
-        let mut jumps = Jumps::watch().expect("a timer");
-        let jumped = tokio::time::timeout(Duration::from_millis(20), jumps.next()).await;
-        assert!(jumped.is_err(), "{jumped:?}");
+    #[test]
+    fn a_clock_that_goes_on_is_no_jump() {
+        let before = Reading { monotonic: Instant::now(), wall: Duration::from_secs(1000) };
+        for (wall, expected) in [(1060, false), (1061, false), (1063, true), (1000, true), (0, true)] {
+            let now =
+                Reading { monotonic: before.monotonic + Duration::from_secs(60), wall: Duration::from_secs(wall) };
+            assert_eq!(now.has_jumped_since(before), expected, "{wall}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sleep_ends_by_the_clock_after_it_was_set() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        // The clock shows 1000 and is set 10 s later.
+        for (set_to, expected) in [(1010, 100), (5000, 10), (1090, 20), (500, 610)] {
+            let (begun, jumps, start) = (tokio::time::Instant::now(), watch::Sender::new(()), Mutex::new(at(1000)));
+            let sleeping = sleep_until_on(at(1100), || *start.lock() + begun.elapsed(), jumps.subscribe());
+            let setting = async {
+                tokio::time::sleep(Duration::from_secs(10)).await;
+                *start.lock() = at(set_to - 10);
+                jumps.send_replace(());
+            };
+            tokio::join!(sleeping, setting);
+            assert_eq!(begun.elapsed().as_secs(), expected, "set to {set_to}");
+        }
     }
 }

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use component_base::Shutdown;
-use component_base::clock::Jumps;
+use component_base::{Shutdown, clock};
 use rustls::pki_types::CertificateDer;
 
 use crate::authority::{Leaf, Sans};
@@ -16,6 +15,7 @@ use crate::tls::Identity;
 use crate::usage::Usage;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// A certificate by its purpose, with what it is issued for.
 #[derive(Clone, Debug)]
@@ -162,29 +162,18 @@ impl ServerCertificates {
 
 /// Calls `renew` once a day and whenever the machine's clock is set, until shutdown.
 pub fn keep_renewed<E: std::fmt::Display>(shutdown: &Shutdown, renew: impl Fn() -> Result<(), E> + Send + 'static) {
-    let stop = shutdown.clone();
+    let (stop, mut jumps) = (shutdown.clone(), clock::jumps());
     shutdown.spawn(async move {
-        let mut jumps = Jumps::watch().ok();
-        while stop.race(next_check(&mut jumps)).await.is_some() {
+        // The clock may have been set since the start loaded the certificates.
+        let mut pause = Duration::ZERO;
+        while stop.race(tokio::time::timeout(pause, jumps.changed())).await.is_some() {
+            pause = CHECK_INTERVAL;
             if let Err(error) = renew() {
-                tracing::error!(error = format!("{error:#}"), "cannot renew certificates");
+                tracing::error!(error = format!("{error:#}"), "cannot renew certificates, retrying");
+                pause = RETRY_PAUSE;
             }
         }
     });
-}
-
-async fn next_check(jumps: &mut Option<Jumps>) {
-    let interval = tokio::time::sleep(CHECK_INTERVAL);
-    let Some(watched) = jumps else { return interval.await };
-    tokio::select! {
-        () = interval => {}
-        jumped = watched.next() => {
-            if let Err(error) = jumped {
-                tracing::warn!(%error, "cannot watch the machine's clock any more; certificates are checked once a day");
-                *jumps = None;
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Verifies client certificates and returns the user that they identify.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use component_base::clock;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::x509::X509Name;
@@ -43,15 +44,26 @@ impl ClientVerifier {
         self.0.current().version
     }
 
-    /// Returns when a replacement of the authorities leaves `chain` refused. Never returns for a client without one.
+    /// Returns when a replacement of the authorities, a jump of the clock or its expiry leaves `chain` refused. The caller
+    /// closes the connection then, so that the client can present a newer certificate. Never returns for a client
+    /// without one.
     pub async fn until_refused(&self, chain: &[CertificateDer<'_>]) {
-        let mut changes = self.0.changes();
-        while !chain.is_empty() && changes.changed().await.is_ok() {
+        let Some(leaf) = chain.first() else { return std::future::pending().await };
+        let (mut changes, mut jumps) = (self.0.changes(), clock::jumps());
+        // The last second is still valid.
+        let end = not_after(leaf).ok().map(|end| end + Duration::from_secs(1));
+        loop {
+            // A certificate that has expired before gets 401 for its requests.
+            let end = end.filter(|end| *end > SystemTime::now());
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                _ = jumps.changed() => {}
+                () = clock::sleep_until(end.unwrap_or(UNIX_EPOCH)), if end.is_some() => {}
+            }
             if self.verify(chain).is_err() {
                 return;
             }
         }
-        std::future::pending().await
     }
 
     /// `chain` begins with the client's own certificate.

@@ -1,14 +1,11 @@
 //! Snapshots by schedule, with old ones deleted after each.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use component_base::clock;
 use jiff::Timestamp;
 
 use crate::keeper::SnapshotKeeper;
-
-/// The clock may be set while a server waits, so the remaining time is computed again after this long.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// When snapshots are saved, and how many are kept.
 #[derive(Clone)]
@@ -27,15 +24,19 @@ pub async fn follow(
     schedule: Schedule<impl Fn(Timestamp) -> Option<Timestamp>>,
     report: impl Fn(&str, &str),
 ) {
+    let mut jumps = clock::jumps();
     let Some(mut due) = (schedule.next_time)(Timestamp::now()) else {
         tracing::warn!("--snapshot-schedule-cron never comes due; no snapshots are saved by schedule");
         return std::future::pending().await;
     };
     loop {
-        let left = due.duration_since(Timestamp::now());
-        if left.is_positive() {
-            tokio::time::sleep(left.unsigned_abs().min(CHECK_INTERVAL)).await;
-            continue;
+        tokio::select! {
+            () = clock::sleep_until(due.into()) => {}
+            // After the clock was set back, an earlier time is the next one.
+            _ = jumps.changed() => {
+                due = (schedule.next_time)(Timestamp::now()).map_or(due, |next| next.min(due));
+                continue;
+            }
         }
         save_now(keeper, &schedule, &report).await;
         match (schedule.next_time)(Timestamp::now()) {

@@ -36,7 +36,9 @@ impl Backoff {
         if self.expired(&entry, now) {
             return None;
         }
-        let passed = elapsed(failed, now);
+        // After the clock was set back, the wait must not last until it has caught up.
+        let since = [failed, entry.updated].into_iter().find(|time| *time <= now)?;
+        let passed = elapsed(since, now);
         (passed < entry.delay).then(|| (entry.delay - passed, entry.delay))
     }
 
@@ -98,6 +100,17 @@ mod tests {
         assert_eq!(backoff.remaining("k", at(100), at(400)), None);
         backoff.next("k", at(701));
         assert_eq!(backoff.remaining("k", at(701), at(701)).map(|(left, _)| left.as_secs()), Some(10));
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_prolongs_no_wait() {
+        let backoff = Backoff::kubernetes();
+        let at = |seconds: i64| Timestamp::from_second(seconds).expect("a time");
+        backoff.next("k", at(9000));
+        assert_eq!(backoff.remaining("k", at(9001), at(100)), None);
+        // The runtime's clock may still be ahead.
+        backoff.next("k", at(100));
+        assert_eq!(backoff.remaining("k", at(9002), at(105)).map(|(left, _)| left.as_secs()), Some(15));
     }
 
     #[test]

@@ -266,11 +266,10 @@ fn start_loops(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
     start_sources(kubelet);
 }
 
-/// Tokens have absolute times, so all pods get new ones when the clock is set.
+/// When the clock is set, all pods get new tokens, and their workers look again at deadlines and certificates.
 async fn follow_clock(kubelet: Arc<kubelet::Kubelet>) {
-    let Ok(mut jumps) = component_base::clock::Jumps::watch() else { return kubelet.shutdown.triggered().await };
-    while let Some(Ok(())) = kubelet.shutdown.race(jumps.next()).await {
-        tracing::info!("system clock was changed; renewing the tokens of pods");
+    let mut jumps = component_base::clock::jumps();
+    while let Some(Ok(())) = kubelet.shutdown.race(jumps.changed()).await {
         kubelet.tokens.forget_all();
         kubelet.notify_all();
     }

@@ -36,6 +36,8 @@ const LOOK_AGAIN: Duration = Duration::from_secs(60);
 pub struct Bundle {
     pub key: String,
     pub chain: String,
+    /// By this node's clock.
+    pub received_at: Timestamp,
     pub renew_at: Timestamp,
     pub ends_at: Timestamp,
 }
@@ -73,7 +75,7 @@ impl Held {
     ) -> Option<Told> {
         let asked = self.asked.as_ref()?;
         let Some(request) = found else {
-            if asked.at + LOST < now {
+            if asked.at + LOST < now || now + LOST < asked.at {
                 self.asked = None;
             }
             return None;
@@ -99,7 +101,9 @@ impl Held {
     }
 
     fn must_ask(&self, now: Timestamp) -> bool {
-        self.asked.is_none() && self.refused.is_none() && self.current.as_ref().is_none_or(|c| c.renew_at <= now)
+        // After the clock was set back, the certificate is not valid yet.
+        let is_due = |current: &Bundle| current.renew_at <= now || now < current.received_at;
+        self.asked.is_none() && self.refused.is_none() && self.current.as_ref().is_none_or(is_due)
     }
 
     /// Warnings about a certificate that was not renewed, each returned only once.
@@ -131,6 +135,7 @@ fn bundle(asked: Asked, status: PodCertificateRequestStatus, now: Timestamp, spr
     Bundle {
         key: asked.key,
         chain: clean_chain(&status.certificate_chain.unwrap_or_default()),
+        received_at: now,
         renew_at: status.begin_refresh_at.map_or(now, |at| at.0) + spread,
         ends_at: status.not_after.map_or(now, |at| at.0),
     }

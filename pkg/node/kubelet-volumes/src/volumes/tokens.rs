@@ -16,6 +16,9 @@ use sha2::{Digest as _, Sha256};
 /// Tokens are renewed after this part of their lifetime, and after a day at the latest.
 const RENEW_AT_PERCENT: i64 = 80;
 const RENEW_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Tokens are renewed this often while the server's clock is further ahead than the second, or a token's life behind.
+const SKEWED_RENEW: Duration = Duration::from_secs(30);
+const SKEW_MAX: Duration = Duration::from_secs(300);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay before the next attempt if a renewal fails.
@@ -130,7 +133,8 @@ impl Tokens {
         let status = client.request::<TokenRequest>(request).await?.status.ok_or(TokenError::Empty)?;
         let now = Timestamp::now();
         let asked = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-        Ok(token(status.token.unwrap_or_default(), status.expiration_timestamp.map_or(now + asked, |at| at.0), now))
+        let expires_at = status.expiration_timestamp.map_or(now + asked, |at| at.0);
+        Ok(token(status.token.unwrap_or_default(), expires_at, asked, now))
     }
 
     pub fn forget_all(&self) {
@@ -148,10 +152,12 @@ pub fn file_of(key: &str) -> String {
     format!("token-{:x}", Sha256::digest(key))
 }
 
-fn token(token: String, expires_at: Timestamp, now: Timestamp) -> Token {
+fn token(token: String, expires_at: Timestamp, asked: Duration, now: Timestamp) -> Token {
     let life = expires_at.duration_since(now).as_secs().max(0);
     let after = Duration::from_secs(u64::try_from(life * RENEW_AT_PERCENT / 100).unwrap_or(0)).min(RENEW_AFTER_MAX);
-    Token { token, renew_at: now + after, expires_at }
+    // The clocks of node and server disagree. When one of them is corrected, the token may be invalid.
+    let is_skewed = life == 0 || expires_at > now + asked + SKEW_MAX;
+    Token { token, renew_at: now + if is_skewed { SKEWED_RENEW } else { after }, expires_at }
 }
 
 #[cfg(test)]
@@ -160,8 +166,12 @@ mod tests {
 
     #[test]
     fn tokens_are_renewed_before_they_expire() {
-        let at = |seconds: i64| Timestamp::from_second(seconds).expect("a time");
-        assert_eq!(token(String::new(), at(3700), at(100)).renew_at, at(100 + 2880));
-        assert_eq!(token(String::new(), at(100 + 365 * 86400), at(100)).renew_at, at(100 + 86400));
+        const YEAR: i64 = 365 * 86400;
+        let at = |seconds: i64| Timestamp::from_second(YEAR + seconds).expect("a time");
+        for (asked, expires, renewed) in [(3600, 3600, 2880), (YEAR, YEAR, 86400), (3600, YEAR, 30), (3600, -YEAR, 30)]
+        {
+            let asked = Duration::from_secs(asked.cast_unsigned());
+            assert_eq!(token(String::new(), at(expires), asked, at(0)).renew_at, at(renewed), "{expires}");
+        }
     }
 }

@@ -114,7 +114,7 @@ async fn serve(
         return;
     };
     let chain: Arc<[_]> = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
-    let active = activity.clone();
+    let (active, verifier, presented) = (activity.clone(), clients.clone(), chain.clone());
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         // For each request: the connection may outlive the trust in its certificate.
         let (context, peer, mut running) = (context.clone(), auth::identity(&clients, &chain), active.begin());
@@ -133,8 +133,9 @@ async fn serve(
     });
     let builder = auto::Builder::new(TokioExecutor::new());
     let connection = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
-    let ended =
-        activity.drive(connection, auto::UpgradeableConnection::graceful_shutdown, IDLE, std::future::pending());
+    // An API server shows its renewed certificate only on a new connection.
+    let refused = verifier.until_refused(&presented);
+    let ended = activity.drive(connection, auto::UpgradeableConnection::graceful_shutdown, IDLE, refused);
     if let Some(Err(error)) = ended.await {
         tracing::debug!(error, "kubelet server: connection ended");
     }

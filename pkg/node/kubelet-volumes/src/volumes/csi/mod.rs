@@ -83,7 +83,10 @@ impl VolumePlugin for Csi {
         let object = self.object(&source.driver).await?;
         source.check_lifecycle(object.as_deref()).map_err(Failure::at(Step::NewMounter))?;
         let again = object.as_ref().and_then(|object| object.spec.requires_republish) == Some(true);
-        let made = request.made.filter(|made| !again || made.renew_at.is_some_and(|at| at > Timestamp::now()));
+        // A time beyond the period comes from before the clock was set back.
+        let now = Timestamp::now();
+        let made =
+            request.made.filter(|made| !again || made.renew_at.is_some_and(|at| at > now && at <= now + REPUBLISH));
         let driver = self.drivers.get(&source.driver);
         let grows = driver.as_ref().is_ok_and(|driver| must_expand(&source, request.spec, driver));
         if let Some(made) = made.filter(|_| !grows) {
