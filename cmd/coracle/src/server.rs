@@ -202,6 +202,7 @@ impl Running<'_> {
 
     fn start_loops(&self, snapshots: SnapshotApi) -> anyhow::Result<()> {
         let shutdown = &self.stages.loops;
+        self.keys.rotations.follow_token(self.admin.clone(), shutdown);
         remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
         monitoring::start_services(&self.context.options, self.storage, &self.admin, shutdown);
         if !self.context.options.disable_apiserver {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use auth::bootstrap::joining::KEYS_PATH;
 use client::raw;
 use jiff::Timestamp;
-use rotation::{Finding, Operation, Report, ServerReport};
+use rotation::{Finding, Operation, Report, Request, ServerReport};
 
 use super::admin;
 use crate::flags::joining::AdminOptions;
@@ -47,7 +47,8 @@ async fn report(admin: &AdminOptions) -> anyhow::Result<Report> {
 async fn perform(admin: &AdminOptions, operation: Operation) -> anyhow::Result<()> {
     const AGAIN: &str = "the cluster works as it is; the same command goes on from here";
     report(admin).await?;
-    let sent = raw::send(&admin::connect(admin).await?, "POST", KEYS_PATH, &serde_json::to_value(operation)?).await;
+    let request = Request { operation, id: pki::random_secret()? };
+    let sent = raw::send(&admin::connect(admin).await?, "POST", KEYS_PATH, &serde_json::to_value(&request)?).await;
     sent.map_err(|error| match error {
         kube::Error::Api(status) => anyhow!(status.message),
         error => anyhow!(raw::root_cause(&error)),
@@ -56,7 +57,14 @@ async fn perform(admin: &AdminOptions, operation: Operation) -> anyhow::Result<(
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         let progress = match report(admin).await {
-            Ok(report) => report.progress.ok_or_else(|| anyhow!("the server has restarted; {AGAIN}"))?,
+            Ok(report) => match report.progress_of(&request.id) {
+                Some(progress) => progress.clone(),
+                // Behind a load balancer, another server may answer than the one that leads the operation.
+                None if answered.elapsed() < PATIENCE && report.servers.iter().any(|(_, server)| server.is_err()) => {
+                    continue;
+                }
+                None => bail!("the server has stopped or restarted; {AGAIN}"),
+            },
             Err(_) if answered.elapsed() < PATIENCE => continue,
             Err(error) => bail!(
                 "{error:#}. If this is a copy of a server's kubeconfig, copy the new one; `coracle certificate check` shows the result"

@@ -32,9 +32,15 @@ async fn secrets(admin: &AdminOptions) -> anyhow::Result<Api<Secret>> {
     Ok(Api::namespaced(connect(admin).await?, NAMESPACE))
 }
 
+/// The authority whose hash is in tokens. During `rotate-ca`, a kubeconfig has others after it.
+fn signing_authority(admin: &AdminOptions) -> anyhow::Result<String> {
+    let trusted = pki::tls::certs_from_pem(client::authority(&admin.kubeconfig)?.as_bytes())?;
+    Ok(trusted.first().map(|signer| pki::to_pem("CERTIFICATE", signer)).unwrap_or_default())
+}
+
 async fn create(options: TokenCreate) -> anyhow::Result<()> {
     let api = secrets(&options.admin).await?;
-    let ca_pem = client::authority(&options.admin.kubeconfig)?;
+    let ca_pem = signing_authority(&options.admin)?;
     let (id, secret) = pki::random_bootstrap()?;
     let text = |text: &str| ByteString(text.as_bytes().to_vec());
     let mut data = BTreeMap::from([
@@ -115,7 +121,7 @@ async fn rotate(admin: &AdminOptions, data_dir: &Path) -> anyhow::Result<()> {
     if !file.exists() {
         bail!("{} does not exist: run this on a server, as root, with its --data-dir", file.display());
     }
-    let (api, ca_pem) = (secrets(admin).await?, client::authority(&admin.kubeconfig)?);
+    let (api, ca_pem) = (secrets(admin).await?, signing_authority(admin)?);
     let secret = pki::random_secret()?;
     let mut known = api.get(join_token::SECRET).await?;
     let data = known.data.get_or_insert_default();

@@ -1,7 +1,7 @@
 //! The cluster's join tokens, in a Secret.
 //!
-//! It holds only hashes, so that nobody can join with what the store or a backup contains. That is why `coracle token
-//! rotate` cannot update the token file of other servers: they warn at their next start.
+//! It holds only hashes, so that nobody can join with what the store or a backup contains. After `coracle token rotate`,
+//! the other servers get the token itself through [`rotation::Rotations::follow_token`].
 
 use std::collections::BTreeMap;
 
@@ -34,14 +34,9 @@ pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<
     let data = known.data.get_or_insert_default();
     if data.get(join_token::SERVER) == Some(&server) {
         context.save_token()?;
-    } else {
-        if context.explicit_token {
-            bail!(
-                "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`"
-            );
-        }
-        tracing::warn!(
-            "the token in server/token is no longer valid: `coracle token rotate` replaced it on another server"
+    } else if context.explicit_token {
+        bail!(
+            "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`"
         );
     }
     if let Some(agent) = agent.filter(|agent| data.get(join_token::AGENT) != Some(agent)) {

@@ -52,6 +52,8 @@ pub fn rotations(context: &ServerContext, storage: Storage) -> Rotations {
         storage,
         write_files,
         data_dir: context.options.common.data_dir.clone(),
+        token_file: context.options.common.data_dir.join(TOKEN_FILE),
+        progress: Default::default(),
     })
 }
 

@@ -13,15 +13,16 @@ mod inspection;
 mod server;
 mod status;
 mod steps;
+mod token;
 
 use std::sync::Arc;
 
 use client::Client;
 use component_base::Shutdown;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub use inspection::Inspection;
+use server::Message;
 pub use server::{Certificate, Server, ServerReport};
 pub use status::Finding;
 use steps::Run;
@@ -41,6 +42,16 @@ pub enum Operation {
     RetireServiceAccountKeys,
     EnableEncryption,
     RotateEncryptionKeys,
+}
+
+/// The body of `POST /v1-coracle/keys`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Request {
+    #[serde(flatten)]
+    pub operation: Operation,
+    /// By it the caller finds the [`Progress`], whichever server answers its next request.
+    #[serde(default)]
+    pub id: String,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +84,8 @@ pub enum Error {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Progress {
+    /// That of the [`Request`]; empty on servers of earlier versions.
+    pub id: String,
     pub is_running: bool,
     /// The steps that are done.
     pub steps: Vec<String>,
@@ -84,14 +97,31 @@ pub struct Progress {
 pub struct Report {
     /// By name; the error of a server that does not answer.
     pub servers: Vec<(String, Result<ServerReport, String>)>,
+    /// That of the server that answers.
     pub progress: Option<Progress>,
+}
+
+impl Report {
+    fn all_progress(&self) -> impl Iterator<Item = &Progress> {
+        self.servers.iter().filter_map(|(_, server)| server.as_ref().ok()?.progress.as_ref()).chain(&self.progress)
+    }
+
+    /// The progress of the request with this ID, on whichever server leads it.
+    pub fn progress_of(&self, id: &str) -> Option<&Progress> {
+        let of_earlier_version = self.progress.as_ref().filter(|progress| progress.id.is_empty());
+        self.all_progress().find(|progress| progress.id == id).or(of_earlier_version)
+    }
+
+    /// Whether some server leads an operation now.
+    fn is_busy(&self) -> bool {
+        self.all_progress().any(|progress| progress.is_running)
+    }
 }
 
 /// Leads operations, one at a time. Clones share it.
 #[derive(Clone)]
 pub struct Rotations {
     server: Arc<Server>,
-    progress: Arc<Mutex<Option<Progress>>>,
 }
 
 impl Rotations {
@@ -99,21 +129,22 @@ impl Rotations {
     pub fn new(server: Server) -> Self {
         let server = Arc::new(server);
         server.answer_others();
-        Self { server, progress: Arc::default() }
+        Self { server }
     }
 
     /// Begins an operation. It goes on if the caller disconnects, whose certificate it may revoke.
-    pub fn begin(&self, operation: Operation, admin: Client, shutdown: &Shutdown) -> Result<(), Error> {
-        let mut progress = self.progress.lock();
+    pub fn begin(&self, request: Request, admin: Client, shutdown: &Shutdown) -> Result<(), Error> {
+        let Request { operation, id } = request;
+        let mut progress = self.server.progress.lock();
         if progress.as_ref().is_some_and(|progress| progress.is_running) {
             return Err(Error::Busy);
         }
-        *progress = Some(Progress { is_running: true, ..Progress::default() });
+        *progress = Some(Progress { id, is_running: true, ..Progress::default() });
         let (this, stop) = (self.clone(), shutdown.clone());
         shutdown.spawn(async move {
             let done = |step: &str| {
                 tracing::info!(?operation, step, "replacing keys");
-                this.progress.lock().get_or_insert_default().steps.push(step.to_owned());
+                this.server.progress.lock().get_or_insert_default().steps.push(step.to_owned());
             };
             let outcome =
                 stop.race(async { Run::begin(&this.server, admin, &done).await?.perform(operation).await }).await;
@@ -121,7 +152,7 @@ impl Rotations {
                 outcome.err().map(|error| error.to_string())
             });
             error.iter().for_each(|error| tracing::warn!(?operation, error, "the replacement of keys is not finished"));
-            let mut progress = this.progress.lock();
+            let mut progress = this.server.progress.lock();
             let progress = progress.get_or_insert_default();
             (progress.is_running, progress.error) = (false, error);
         });
@@ -130,10 +161,28 @@ impl Rotations {
 
     pub async fn report(&self) -> Report {
         // First, so that the servers' reports are at least as new.
-        let progress = self.progress.lock().clone();
+        let progress = self.server.progress.lock().clone();
+        let members = self.server.members().await;
+        let mut report = Report { servers: self.server.reports(&members).await, progress };
         // The command that waits for an operation asks several times a second.
-        let inspects = !progress.as_ref().is_some_and(|progress| progress.is_running);
-        Report { servers: self.server.reports(inspects).await, progress }
+        if !report.is_busy() {
+            let inspecting = members.iter().zip(&mut report.servers).map(async |(member, (_, server))| {
+                let Ok(server) = server else { return };
+                server.inspection =
+                    Some(self.server.ask(member, &Message::Inspect).await.map_err(|error| error.to_string()));
+            });
+            futures::future::join_all(inspecting).await;
+        }
+        report.servers.sort_by(|a, b| a.0.cmp(&b.0));
+        report
+    }
+
+    /// Keeps `server/token` valid until shutdown.
+    pub fn follow_token(&self, admin: Client, shutdown: &Shutdown) {
+        let (server, informers) = (self.server.clone(), client::Informers::new(admin, shutdown.clone()));
+        component_base::task::supervise("server token", shutdown, move || {
+            token::follow(server.clone(), informers.clone())
+        });
     }
 
     /// Takes over newer keys of other servers. This one may have got its keys, but not joined yet, when they were replaced.
@@ -141,5 +190,33 @@ impl Rotations {
         if let Err(error) = self.server.catch_up().await {
             tracing::error!(error = error.to_string(), "cannot use the newer keys of another server");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn both_versions_read_each_others_requests() {
+        for operation in [Operation::RotateEncryptionKeys, Operation::RotateAuthorities { force: true }] {
+            let request = json!(Request { operation, id: "a".to_owned() });
+            assert_eq!(serde_json::from_value::<Operation>(request).ok(), Some(operation));
+            assert_eq!(
+                serde_json::from_value::<Request>(json!(operation)).ok().map(|read| read.operation),
+                Some(operation)
+            );
+        }
+    }
+
+    #[test]
+    fn the_result_of_an_earlier_command_is_not_taken_for_the_own() {
+        let progress = |id: &str, is_running| Some(Progress { id: id.to_owned(), is_running, ..Progress::default() });
+        let leading = ServerReport { progress: progress("own", true), ..ServerReport::default() };
+        let report = Report { servers: vec![("other".to_owned(), Ok(leading))], progress: progress("earlier", false) };
+        assert!(report.progress_of("own").is_some_and(|progress| progress.is_running) && report.is_busy());
+        assert!(report.progress_of("lost").is_none());
     }
 }

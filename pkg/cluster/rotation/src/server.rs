@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use pki::renewal::ServerCertificates;
 use pki::{Ca, KeySet, Pki};
 use serde::de::DeserializeOwned;
@@ -14,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use storage::{Member, Storage};
 
-use crate::Error;
 use crate::inspection::Inspection;
+use crate::{Error, Progress, token};
 
 /// For a report, which a server makes from memory.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,6 +38,8 @@ pub(crate) enum Message {
     EraseHistory,
     /// Answered with an [`Inspection`]. Servers that do not know it cannot erase their history reliably either.
     Inspect,
+    /// Answered with the secret of the server token, if this is its hash.
+    Token(String),
 }
 
 /// The state of one server, without anything secret.
@@ -53,7 +56,8 @@ pub struct ServerReport {
     pub is_key_from_file: bool,
     /// The number of Secrets by the ID of their key; an empty one for plain text.
     pub secrets: BTreeMap<String, usize>,
-    /// The server that collects the reports adds it, unless it runs an operation or is of an earlier version.
+    pub progress: Option<Progress>,
+    /// The server that collects the reports adds it, unless an operation runs or it is of an earlier version.
     pub inspection: Option<Result<Inspection, String>>,
 }
 
@@ -74,6 +78,9 @@ pub struct Server {
     pub storage: Storage,
     pub write_files: WriteFiles,
     pub data_dir: PathBuf,
+    pub token_file: PathBuf,
+    /// Empty at the start.
+    pub progress: Mutex<Option<Progress>>,
 }
 
 impl Server {
@@ -96,6 +103,7 @@ impl Server {
                 storage.finish_encrypted_writes().await;
                 installed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
             }
+            Message::Token(hash) => return Ok(json!(token::own_with_hash(&self, &hash))),
             Message::Inspect => return Ok(json!(self.inspect().await?)),
             Message::EraseHistory => self.storage.erase_history().await.map_err(|error| error.to_string()),
         };
@@ -115,6 +123,8 @@ impl Server {
     }
 
     fn report(&self) -> ServerReport {
+        // First, so that the rest is at least as new.
+        let progress = self.progress.lock().clone();
         let keys = self.pki.keys();
         let authorities = Ca::ALL.map(|ca| (ca.name(), self.pki.authority(ca).cert().clone()));
         let admin = self.pki.admin_leaf().ok().map(|leaf| ("client-admin", leaf.cert));
@@ -136,6 +146,7 @@ impl Server {
             secrets_key: keys.secrets_key().map(|(id, _)| id.to_owned()),
             is_key_from_file: keys.secrets_key().is_some_and(|(_, is_own)| is_own),
             secrets: self.storage.encrypted_by_key(),
+            progress,
             inspection: None,
         }
     }
@@ -152,7 +163,7 @@ impl Server {
         let asking = self.storage.ask(member.id, json!(message).to_string().into());
         let limit = match message {
             Message::Report => REPORT_TIMEOUT,
-            Message::Keys | Message::Check(_) => ANSWER_TIMEOUT,
+            Message::Keys | Message::Check(_) | Message::Token(_) => ANSWER_TIMEOUT,
             // They wait for a disk. The store has a limit for them.
             Message::Install(_) | Message::EraseHistory | Message::Inspect => Duration::MAX,
         };
@@ -163,18 +174,12 @@ impl Server {
         answer.map_err(|why| failed(if why == UNKNOWN { EARLIER.to_owned() } else { why }))
     }
 
-    pub(crate) async fn reports(&self, inspects: bool) -> Vec<(String, Result<ServerReport, String>)> {
-        let members = self.members().await;
+    /// The report of each of these servers, with its name.
+    pub(crate) async fn reports(&self, members: &[Member]) -> Vec<(String, Result<ServerReport, String>)> {
         let asked = members.iter().map(async |member| {
-            let mut report = self.ask::<ServerReport>(member, &Message::Report).await;
-            if inspects && let Ok(report) = &mut report {
-                report.inspection = Some(self.ask(member, &Message::Inspect).await.map_err(|error| error.to_string()));
-            }
-            (member.name.clone(), report.map_err(|error| error.to_string()))
+            (member.name.clone(), self.ask(member, &Message::Report).await.map_err(|error| error.to_string()))
         });
-        let mut reports = join_all(asked).await;
-        reports.sort_by(|a, b| a.0.cmp(&b.0));
-        reports
+        join_all(asked).await
     }
 
     /// The inspection of each server, by its name.

@@ -27,7 +27,7 @@ impl Report {
             finding.notes.push("Secrets are not encrypted. `coracle secrets-encrypt enable` turns that on.".to_owned());
             return finding;
         }
-        if self.progress.as_ref().is_some_and(|progress| progress.is_running) {
+        if self.is_busy() {
             finding.problems.push("A command is replacing keys. Ask again when it has finished.".to_owned());
             return finding;
         }

@@ -1,0 +1,61 @@
+//! Brings a new server token to every server. The store has only its hash, and `coracle token rotate` writes the file of
+//! one server; the others ask that one. So a snapshot from any server has the token that is valid in it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::authn::join_token;
+use client::{Informers, Scope};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Secret;
+use pki::JoinToken;
+
+use crate::Error;
+use crate::server::{Message, Server};
+
+const NAMESPACE: &str = "kube-system";
+/// Pauses while no server has the token, doubled each time. The command writes its file just after the Secret.
+const PAUSE_FIRST: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) fn own_with_hash(server: &Server, hash: &str) -> Option<String> {
+    let token = JoinToken::parse(&std::fs::read_to_string(&server.token_file).ok()?).ok()?;
+    Some(token.secret).filter(|secret| join_token::hash(secret) == hash)
+}
+
+pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<(), Error> {
+    let secrets = informers.get::<Secret>(Scope::object(NAMESPACE, join_token::SECRET));
+    let (mut changes, mut pause) = (secrets.subscribe(), PAUSE_FIRST);
+    loop {
+        let known = secrets.store().get(NAMESPACE, join_token::SECRET);
+        let hash =
+            known.and_then(|known| String::from_utf8(known.data.as_ref()?.get(join_token::SERVER)?.0.clone()).ok());
+        let is_valid = match hash {
+            Some(hash) => own_with_hash(&server, &hash).is_some() || fetch(&server, hash).await?,
+            None => true,
+        };
+        if !is_valid && pause == PAUSE_MAX && client::should_log("server token") {
+            tracing::warn!(
+                "the token in server/token is no longer valid, and no server that answers has the new one; \
+                 `coracle token rotate` creates another"
+            );
+        }
+        pause = match tokio::time::timeout(if is_valid { Duration::MAX } else { pause }, changes.next()).await {
+            Ok(Some(_)) => PAUSE_FIRST,
+            Ok(None) => return Ok(()),
+            Err(_) => (pause * 2).min(PAUSE_MAX),
+        };
+    }
+}
+
+/// Returns false if no server has the token.
+async fn fetch(server: &Server, hash: String) -> Result<bool, Error> {
+    let (members, message) = (server.members().await, Message::Token(hash.clone()));
+    let answers = join_all(members.iter().map(|member| server.ask::<Option<String>>(member, &message))).await;
+    let Some(secret) = answers.into_iter().flatten().flatten().find(|secret| join_token::hash(secret) == hash) else {
+        return Ok(false);
+    };
+    pki::join_token(&server.token_file, "server", &server.pki.server_ca().cert_pem(), Some(&secret))?;
+    tracing::info!("server/token has the cluster's new token");
+    Ok(true)
+}
