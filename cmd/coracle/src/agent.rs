@@ -9,6 +9,8 @@ mod network;
 pub mod node;
 mod services;
 
+use std::sync::Arc;
+
 use anyhow::ensure;
 use component_base::Shutdown;
 use join::node::{Agent, JoinedNode};
@@ -28,10 +30,12 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     if !has_joined {
         requirements::check_space_to_join(data_dir)?;
     }
+    // A locked-out agent finds a new token in its --token-file without a restart.
+    let source = options.token.clone();
     let joined = JoinedNode::join(&Agent {
         data_dir,
         server: &options.server,
-        token: token.as_deref(),
+        read_token: Arc::new(move || source.read().unwrap_or_else(|_| token.clone())),
         node_name: &node.name,
         flannel_backend: options.node.flannel_backend.as_deref(),
     })

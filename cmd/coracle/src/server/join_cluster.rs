@@ -28,7 +28,8 @@ pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option
             virtual_addresses::compare(options, info.virtual_addresses.as_ref());
             Ok(info.lineage)
         };
-        reset::check_lineage(data_dir, options.reset.resync, lineage).await?;
+        let known = ClusterClient::known(url, None, pki::Pki::server_authorities_in(&data_dir.join("server/tls"))?)?;
+        reset::check_lineage(data_dir, options.reset.resync, lineage, known.has_replaced_authorities()).await?;
     }
     let Some(url) = options.member.server.as_deref().filter(|_| !folder.has_joined()) else {
         if folder.is_joining() {

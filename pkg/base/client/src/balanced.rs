@@ -73,11 +73,18 @@ impl Balanced {
         let (servers, is_joining) = (self.servers.clone(), token.is_some());
         let service = ServiceBuilder::new()
             .map_request(move |request: Request<Body>| prepare(request, agent, token.as_ref()))
-            .map_response(move |response: Response<Incoming>| {
-                servers.answered(response.status());
-                response
+            .map_result(move |result: Result<Response<Incoming>, legacy::Error>| {
+                match &result {
+                    Ok(response) => servers.answered(response.status()),
+                    // TLS errors show their reason only in the Debug form.
+                    Err(error) if error.is_connect() => {
+                        let reasons = format!("{error:?}");
+                        servers.not_connected(reasons.contains("UnknownIssuer") || reasons.contains("BadSignature"));
+                    }
+                    Err(_) => {}
+                }
+                result.map_err(BoxError::from)
             })
-            .map_err(BoxError::from)
             .service(self.transport.clone());
         // A joining machine explains refusals to its user itself.
         if is_joining { Client::new(service, "default") } else { reporting_client(service, "default") }

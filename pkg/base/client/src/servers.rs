@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use component_base::Shutdown;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::repeats::should_log;
 
@@ -27,6 +28,7 @@ struct Shared {
     /// Where the list is kept. Tests and short-lived commands have no file.
     file: Option<PathBuf>,
     state: Mutex<State>,
+    rejections: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -82,7 +84,7 @@ impl Servers {
         let learned: Vec<String> = serde_json::from_slice(&text).unwrap_or_default();
         let learned = learned.into_iter().take(SERVERS_MAX).collect();
         let state = State { seed: seed.to_owned(), learned, ..State::default() };
-        Self(Arc::new(Shared { file, state: Mutex::new(state) }))
+        Self(Arc::new(Shared { file, state: Mutex::new(state), rejections: watch::Sender::new(()) }))
     }
 
     /// All servers, as `host:port`.
@@ -119,6 +121,20 @@ impl Servers {
     /// Closes the current connections, because their credentials are outdated.
     pub fn reconnect(&self) {
         self.0.state.lock().leave();
+    }
+
+    /// Changes when a server answers 401, or a connection fails before its first request. Certificates may be the cause.
+    pub fn rejections(&self) -> watch::Receiver<()> {
+        self.0.rejections.subscribe()
+    }
+
+    /// No connection came about. If the server has a certificate of an unknown authority, the next attempt goes to
+    /// another one.
+    pub(crate) fn not_connected(&self, is_untrusted: bool) {
+        if is_untrusted && let Some(server) = self.current() {
+            self.failed(&server, &"its certificate is from an unknown authority");
+        }
+        self.0.rejections.send_replace(());
     }
 
     fn keep(&self, servers: &[String]) {
@@ -160,6 +176,9 @@ impl Servers {
     /// Evaluates a response. A server without a majority refuses all requests; after several refusals the client tries
     /// another.
     pub(crate) fn answered(&self, status: http::StatusCode) {
+        if status == http::StatusCode::UNAUTHORIZED {
+            self.0.rejections.send_replace(());
+        }
         let refused = matches!(status.as_u16(), 503 | 504);
         let mut state = self.0.state.lock();
         state.complaints = if refused { state.complaints + 1 } else { 0 };

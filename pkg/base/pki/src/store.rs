@@ -200,6 +200,11 @@ impl Pki {
         self.keys().0.into_iter().collect()
     }
 
+    /// The servers' authorities that the server with the folder `dir` trusts, PEM.
+    pub fn server_authorities_in(dir: &Path) -> Result<String, Error> {
+        Ok(crate::file::certificates_pem(&folder::load_or_create(dir)?.trusted(Ca::Server)))
+    }
+
     /// Writes another server's [`Self::shared_files`] to `dir`. Other file names are refused.
     pub fn write_shared(dir: &Path, files: &[(String, String)]) -> Result<(), Error> {
         let keys = KeySet(files.iter().cloned().collect());

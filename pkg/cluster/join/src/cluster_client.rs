@@ -20,7 +20,6 @@ const STARTING_PAUSE: Duration = Duration::from_millis(200);
 /// How long a single request may take. A server's port is open before it serves, and the server may be waiting for
 /// others itself. The slowest request is a change of members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Anything larger is not a certificate file.
 const AUTHORITY_BYTES_MAX: usize = 64 << 10;
 
@@ -67,34 +66,41 @@ impl ClusterClient {
     }
 
     /// Connects to a cluster that this machine joined earlier, whose authority it knows.
-    pub fn known(url: &str, token: Option<&str>, servers_file: PathBuf, ca_pem: String) -> Result<Self, Error> {
+    pub fn known(url: &str, servers_file: Option<PathBuf>, ca_pem: String) -> Result<Self, Error> {
         let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
-        let token = token.map(JoinToken::parse).transpose().map_err(|why| Error::Token(TokenProblem::Form(why)))?;
         Ok(Self {
-            servers: Servers::new(&address, Some(servers_file)),
+            servers: Servers::new(&address, servers_file),
             roots: roots_of(&ca_pem)?,
             ca_pem,
             url: url.to_owned(),
-            token,
+            token: None,
         })
     }
 
-    /// Checks that the token is for this cluster: its hash must be that of the authority at the time of the join, of a
-    /// trusted one, or of a successor that a trusted server names.
-    pub(crate) async fn check_token(&self) -> Result<(), Error> {
-        let Some(token) = &self.token else { return Ok(()) };
-        let trusted = pki::tls::certs_from_pem(self.roots.to_pem().as_bytes())?;
-        if token.trusts(&self.ca_pem) || trusted.iter().any(|cert| token.trusts(&pki::to_pem("CERTIFICATE", cert))) {
-            return Ok(());
-        }
-        let named =
-            tokio::time::timeout(SUCCESSOR_TIMEOUT, raw::get(&self.connect(None)?.client(USER_AGENT), AUTHORITY_PATH))
-                .await;
-        if matches!(named, Ok(Ok(pem)) if token.trusts(&pem)) {
-            Ok(())
-        } else {
-            Err(Error::Token(TokenProblem::NotThisMachine))
-        }
+    /// The servers in `servers_file`, trusted only by the hash in `token`. The connections are separate from this client's,
+    /// which closes all of its own when it meets an unknown authority.
+    pub(crate) async fn vouched_for_by(&self, token: &JoinToken, servers_file: PathBuf) -> Result<Self, Error> {
+        Self::find(&self.url, &token.to_string(), Some(servers_file)).await
+    }
+
+    /// The same servers and authorities, with a token.
+    pub(crate) fn using(&self, token: JoinToken) -> Self {
+        Self { token: Some(token), ..self.clone() }
+    }
+
+    /// Whether the server proves that the authorities known here were replaced: one of them vouches for its certificate,
+    /// but it names another as the one that signs.
+    pub async fn has_replaced_authorities(&self) -> bool {
+        let certs = |pem: &str| pki::tls::certs_from_pem(pem.as_bytes()).unwrap_or_default();
+        let named = certs(&self.current_authority().await.unwrap_or_default());
+        named.first().is_some_and(|signer| !certs(&self.roots.to_pem()).contains(signer))
+    }
+
+    /// The authority that signs now, according to a trusted server. PEM.
+    pub(crate) async fn current_authority(&self) -> Result<String, Error> {
+        let anonymous = self.connect(None)?.client(USER_AGENT);
+        let answer = retry_while_starting(&self.url, || raw::get(&anonymous, AUTHORITY_PATH)).await;
+        answer.map_err(|error| explain_missing_authority(&self.url, &error))
     }
 
     /// Trusts the servers' authorities in `info` from now on.
@@ -138,9 +144,9 @@ impl ClusterClient {
     }
 
     /// The same with a node's certificate, if there is one, instead of the token.
-    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(&self, node: Option<&pki::Leaf>) -> Result<T, Error> {
+    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(&self, node: Option<&pki::Identity>) -> Result<T, Error> {
         let client = match node {
-            Some(leaf) => self.connect(Some(&pki::Identity::new(leaf)?))?.client(USER_AGENT),
+            Some(identity) => self.connect(Some(identity))?.client(USER_AGENT),
             None => self.with_token()?,
         };
         let answer = retry_while_starting(&self.url, || raw::get(&client, CONFIG_PATH)).await;

@@ -17,6 +17,14 @@ pub enum Error {
         "a token is needed to join: give --token, --token-file or CORACLE_TOKEN; `coracle token create` on a server creates one"
     )]
     TokenNeeded,
+    #[error(
+        "{0}, so this node needs a new token: create one on a server with `coracle token create`, and start the agent with it"
+    )]
+    LockedOut(Lockout),
+    #[error("{}. The token that it has does not help ({problem})", Self::LockedOut(*.cause))]
+    OldToken { cause: Lockout, problem: TokenProblem },
+    #[error("{cause}, and joining again with the token failed: {error}")]
+    Rejoin { cause: Lockout, error: Box<Self> },
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
     #[error("response of {path}: {cause}")]
@@ -50,6 +58,22 @@ pub enum Error {
     Json(#[from] serde_json::Error),
 }
 
+/// Why a node that has joined cannot work with its servers any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Lockout {
+    #[error("the cluster's certificate authorities were replaced while this node was away")]
+    AuthoritiesReplaced,
+    #[error(
+        "the cluster's certificate authorities were replaced by ones that this node does not know, as after a restore \
+         from before `coracle certificate rotate-ca`"
+    )]
+    UnknownAuthority,
+    #[error("this node's certificate has expired")]
+    Expired,
+    #[error("the servers refuse this node's certificate (their clock may have been set)")]
+    Refused,
+}
+
 /// A problem with the server of `--server`.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerProblem {
@@ -75,7 +99,8 @@ pub enum TokenProblem {
     #[error("it has invalid characters")]
     Characters,
     #[error(
-        "it is for another cluster than --server {url} (the token has the CA hash {expected:.12}…, the server has {found:.12}…)"
+        "it is for another cluster than --server {url} (the token has the CA hash {expected:.12}…, the server has {found:.12}…), \
+         or from before its authorities were replaced"
     )]
     NotThisServer { url: String, expected: String, found: String },
     #[error(
@@ -85,6 +110,12 @@ pub enum TokenProblem {
     NotThisMachine,
     #[error("the cluster of --server {0} does not know it; it may have expired or been replaced")]
     Unknown(String),
+    #[error("it has no CA hash, so it cannot vouch for another authority; use a full token (K10…)")]
+    NoHash,
+    #[error(
+        "a running agent does not return to an earlier authority; if the cluster was restored, a restart is enough"
+    )]
+    Unchanged,
     #[error("it is for agents, not servers; the server token is in server/token in the data folder of a server")]
     ForAgents,
 }

@@ -5,7 +5,10 @@
 //! servers and agents use; [`node`] is what an agent does with it. [`protocol`] has the messages, which the cluster's side
 //! uses too.
 
+mod admission;
 mod cluster_client;
+mod cluster_folder;
+mod credentials;
 mod error;
 mod new_keys;
 pub mod node;
@@ -14,4 +17,4 @@ pub mod protocol;
 mod serving_certificate;
 
 pub use cluster_client::ClusterClient;
-pub use error::{Error, ServerProblem, TokenProblem};
+pub use error::{Error, Lockout, ServerProblem, TokenProblem};

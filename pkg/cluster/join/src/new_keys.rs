@@ -1,6 +1,6 @@
 //! An agent follows when the servers replace certificates or authorities: see [`KEYS_WANTED`].
 
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use auth::bootstrap::joining::CONFIG_PATH;
@@ -8,36 +8,28 @@ use client::{Client, Informers, Scope, raw};
 use component_base::Shutdown;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
-use pki::{Identity, Roots};
+use pki::Identity;
 use serde_json::json;
 
-use crate::cluster_client::ClusterClient;
+use crate::admission::Admission;
+use crate::credentials::Credentials;
 use crate::error::Error;
 use crate::node_certificate::NodeCertificate;
-use crate::protocol::{ClusterInfo, KEYS_KNOWN, KEYS_WANTED};
+use crate::protocol::{ClusterInfoResponse, KEYS_KNOWN, KEYS_WANTED};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub struct NewKeys {
     pub client: Client,
-    pub cluster: ClusterClient,
-    pub info_file: PathBuf,
-    /// The authorities of the kubelet's clients.
-    pub clients: Roots,
-    /// The node's two certificates, with the identities that present them.
-    pub own: (NodeCertificate, Identity),
+    pub credentials: Arc<Credentials>,
+    /// The kubelet's certificate, with the identity that presents it.
     pub serving: (NodeCertificate, Identity),
 }
 
 impl NewKeys {
-    pub fn trust(&self, info: &ClusterInfo) -> Result<(), Error> {
-        self.clients.replace(pki::tls::certs_from_pem(info.client_ca.as_bytes())?, &info.admin_epoch)?;
-        self.cluster.follow(info)
-    }
-
     pub async fn follow(self, shutdown: Shutdown) -> Result<(), Error> {
-        let name = &self.own.0.node;
+        let name = &self.serving.0.node;
         let nodes = Informers::new(self.client.clone(), shutdown).get::<Node>(Scope::object("", name));
         let mut changes = nodes.subscribe();
         // The informer shows the own annotation only a moment after it was written.
@@ -64,12 +56,17 @@ impl NewKeys {
     }
 
     async fn renew(&self, generation: &str) -> Result<(), Error> {
+        let Credentials { admission: Admission { cluster, folder, certificate, .. }, own, updating, .. } =
+            &*self.credentials;
+        let _updating = updating.lock().await;
         let text = raw::get(&self.client, CONFIG_PATH).await?;
-        let info: ClusterInfo =
+        let response: ClusterInfoResponse =
             serde_json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })?;
-        pki::write_private(&self.info_file, &serde_json::to_vec(&info)?)?;
-        self.trust(&info)?;
-        for ((certificate, identity), authorities) in [(&self.own, &info.client_ca), (&self.serving, &info.server_ca)] {
+        folder.save(&response)?;
+        let info = &response.cluster;
+        self.credentials.trust(info)?;
+        let serving = (&self.serving.0, &self.serving.1, &info.server_ca);
+        for (certificate, identity, authorities) in [(certificate, own, &info.client_ca), serving] {
             let leaf = certificate.request(&self.client).await?;
             // The controller that signs learns of a new authority a moment after its server.
             if !pki::inspect::is_signed_by(&leaf.cert, &pki::tls::certs_from_pem(authorities.as_bytes())?[0]) {
@@ -78,9 +75,9 @@ impl NewKeys {
             identity.replace(&leaf)?;
         }
         // Open connections keep the old certificate until they close.
-        self.cluster.servers().reconnect();
+        cluster.servers().reconnect();
         let patch = Patch::Merge(json!({ "metadata": { "annotations": { KEYS_KNOWN: generation } } }));
-        Api::<Node>::all(self.client.clone()).patch(&self.own.0.node, &PatchParams::default(), &patch).await?;
+        Api::<Node>::all(self.client.clone()).patch(&certificate.node, &PatchParams::default(), &patch).await?;
         tracing::info!(generation, "this node follows the new keys of the cluster");
         Ok(())
     }

@@ -1,81 +1,32 @@
 //! An agent joins a cluster as a node.
 //!
-//! What the servers say about the cluster is kept on disk, so that the node and its pods can start without a server.
+//! An agent that has joined starts without a server, too. It does not start if the servers answer and have locked it out.
 
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Balanced, Informers};
 use component_base::Shutdown;
-use component_base::clock::{Clock as _, SystemClock};
 use component_base::task::supervise;
-use pki::{ClientVerifier, Identity, Leaf, Sans, SignerName};
+use pki::{ClientVerifier, Identity, JoinToken, Leaf};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
+pub use crate::admission::ReadToken;
+use crate::admission::{Admission, Answer, checked, parse};
 use crate::cluster_client::ClusterClient;
-use crate::error::{Error, TokenProblem};
+use crate::cluster_folder::ClusterFolder;
+use crate::credentials::{Credentials, ServerTime};
+use crate::error::{Error, Lockout, TokenProblem};
 use crate::new_keys::NewKeys;
 use crate::node_certificate::NodeCertificate;
-use crate::protocol::ClusterInfo;
+use crate::protocol::{ClusterInfo, ClusterInfoResponse};
 use crate::serving_certificate;
 
 /// How long a start waits for servers if it can do without them.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Where an agent keeps what it knows about its cluster.
-struct ClusterFolder(PathBuf);
-
-impl ClusterFolder {
-    fn of(data_dir: &Path) -> Self {
-        Self(data_dir.join("agent/cluster"))
-    }
-
-    fn create(data_dir: &Path) -> Result<Self, Error> {
-        let folder = Self::of(data_dir);
-        std::fs::create_dir_all(&folder.0).map_err(|cause| Error::DataDir { path: data_dir.to_owned(), cause })?;
-        for dir in [data_dir, folder.0.as_path()] {
-            std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
-                .map_err(|cause| Error::file(dir, cause))?;
-        }
-        Ok(folder)
-    }
-
-    fn authority(&self) -> PathBuf {
-        self.0.join("server-ca.crt")
-    }
-
-    fn info(&self) -> PathBuf {
-        self.0.join("cluster.json")
-    }
-
-    fn servers(&self) -> PathBuf {
-        self.0.join("servers.json")
-    }
-
-    /// The certificate by which the servers know this node.
-    fn client_certificate(&self, node: &str) -> NodeCertificate {
-        NodeCertificate {
-            dir: self.0.clone(),
-            file: "client-kubelet",
-            signer: SignerName::KubeApiserverClientKubelet,
-            node: node.to_owned(),
-            sans: Sans::default(),
-        }
-    }
-
-    /// The authority's certificate and the cluster info of the last start; both or nothing.
-    fn load(&self) -> Option<(String, ClusterInfo)> {
-        let ca_pem = std::fs::read_to_string(self.authority()).ok()?;
-        let info = serde_json::from_slice(&std::fs::read(self.info()).ok()?).ok()?;
-        Some((ca_pem, info))
-    }
-
-    fn save(&self, info: &ClusterInfo) -> Result<(), Error> {
-        pki::write_private(&self.info(), &serde_json::to_vec(info)?)?;
-        Ok(())
-    }
-}
 
 /// Whether an agent with this data folder has joined a cluster.
 pub fn has_joined(data_dir: &Path) -> bool {
@@ -88,88 +39,135 @@ pub struct Agent<'a> {
     /// URL of a server.
     pub server: &'a str,
     /// Only needed while the node has no valid certificate.
-    pub token: Option<&'a str>,
+    pub read_token: ReadToken,
     pub node_name: &'a str,
     /// Its own `--flannel-backend`, if it has one.
     pub flannel_backend: Option<&'a str>,
 }
 
-/// A node that its cluster knows.
+impl Agent<'_> {
+    fn admission(&self, cluster: ClusterClient, folder: &ClusterFolder) -> Admission {
+        let certificate = folder.client_certificate(self.node_name);
+        Admission { cluster, folder: folder.clone(), certificate, read_token: self.read_token.clone() }
+    }
+}
+
+/// A node that has joined a cluster, now or earlier.
 pub struct JoinedNode {
     pub info: ClusterInfo,
-    cluster: ClusterClient,
-    folder: ClusterFolder,
-    node_name: String,
-    certificate: NodeCertificate,
-    leaf: Leaf,
-    /// Presents that certificate, and later ones.
-    own: Identity,
+    credentials: Arc<Credentials>,
 }
 
 impl JoinedNode {
     /// Joins the cluster, or resumes with what an earlier start saved. A failed join leaves nothing behind.
     pub async fn join(agent: &Agent<'_>) -> Result<Self, Error> {
         let folder = ClusterFolder::create(agent.data_dir)?;
-        let is_new = folder.load().is_none();
-        let joined = async {
-            let certificate = folder.client_certificate(agent.node_name);
-            let mut leaf = certificate.load()?;
-            let (cluster, info) = find_cluster(agent, &folder, &mut leaf).await?;
-            info.check_backend(agent.flannel_backend)?;
-            let leaf = match leaf {
-                Some(leaf) => leaf,
-                None => request_with_token(&cluster, &certificate).await?,
-            };
-            Ok((cluster, info, certificate, leaf))
+        let Some((ca_pem, saved)) = folder.load() else {
+            return Self::join_first(agent, &folder).await.inspect_err(|_| folder.remove());
         };
-        let joined = joined.await.inspect_err(|_: &Error| {
-            if is_new && let Err(error) = std::fs::remove_dir_all(&folder.0) {
-                tracing::warn!(%error, folder = %folder.0.display(), "cannot remove the files of the failed join");
+        let cluster = ClusterClient::known(agent.server, Some(folder.servers()), ca_pem)?;
+        cluster.follow(&saved)?;
+        let joined = Self::resume(agent, agent.admission(cluster, &folder), saved).await?;
+        joined.info.check_backend(agent.flannel_backend)?;
+        Ok(joined)
+    }
+
+    async fn join_first(agent: &Agent<'_>, folder: &ClusterFolder) -> Result<Self, Error> {
+        let token = (agent.read_token)().ok_or(Error::TokenNeeded)?;
+        let cluster = ClusterClient::find(agent.server, &token, Some(folder.servers())).await?;
+        let response = checked(cluster.cluster_info().await?)?;
+        response.cluster.check_backend(agent.flannel_backend)?;
+        // Before the request: the key of an interrupted join must stay, because the cluster may know it already.
+        folder.save_authority(cluster.ca_pem())?;
+        folder.save(&response)?;
+        cluster.follow(&response.cluster)?;
+        let admission = agent.admission(cluster, folder);
+        let leaf = admission.request_certificate(&admission.cluster).await?;
+        Self::new(admission, response.cluster, &leaf, true)
+    }
+
+    async fn resume(agent: &Agent<'_>, admission: Admission, saved: ClusterInfo) -> Result<Self, Error> {
+        let token = (agent.read_token)().as_deref().map(parse).transpose()?;
+        let Some(leaf) = admission.certificate.load()? else {
+            // The first join was interrupted, or the node has another name now.
+            let token = token.ok_or(Error::TokenNeeded)?;
+            let fits = admission.folder.history().fits(&token);
+            if !fits && !admission.cluster.current_authority().await.is_ok_and(|pem| token.trusts(&pem)) {
+                return Err(Error::Token(TokenProblem::NotThisMachine));
             }
-        });
-        let (cluster, info, certificate, leaf) = joined?;
-        Ok(Self {
-            own: Identity::new(&leaf)?,
-            info,
-            cluster,
-            folder,
-            node_name: agent.node_name.to_owned(),
-            certificate,
-            leaf,
-        })
+            let (info, leaf) = admission.join(&admission.cluster.using(token)).await?;
+            return Self::new(admission, info, &leaf, true);
+        };
+        let problem = match timeout(SERVERS_TIMEOUT, admission.ask(&Identity::new(&leaf)?)).await {
+            Ok(Ok(Answer::Accepted(response))) => match checked(*response) {
+                Ok(response) => return Self::accepted(agent, admission, response, token, &leaf).await,
+                Err(error) => error.to_string(),
+            },
+            Ok(Ok(Answer::Refused(cause))) => match admission.rejoin(cause, None).await {
+                Ok((info, leaf)) => {
+                    tracing::info!(%cause, "joined again with the token");
+                    return Self::new(admission, info, &leaf, true);
+                }
+                // It ends by itself when the servers' clock is corrected.
+                Err(error) if cause == Lockout::Refused => error.to_string(),
+                Err(error) => return Err(error),
+            },
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no server answers".to_owned(),
+        };
+        tracing::warn!(error = problem, "starting with the saved cluster info");
+        Self::new(admission, saved, &leaf, false)
+    }
+
+    async fn accepted(
+        agent: &Agent<'_>,
+        admission: Admission,
+        response: ClusterInfoResponse,
+        token: Option<JoinToken>,
+        leaf: &Leaf,
+    ) -> Result<Self, Error> {
+        admission.cluster.follow(&response.cluster)?;
+        // A full disk must not keep the node from starting.
+        match (admission.folder.save(&response), token) {
+            (Err(error), _) => tracing::warn!(error = error.to_string(), "cannot save the cluster info"),
+            (Ok(()), Some(token)) => check_token(agent.server, &admission, &token).await?,
+            (Ok(()), None) => {}
+        }
+        Self::new(admission, response.cluster, leaf, true)
+    }
+
+    fn new(admission: Admission, info: ClusterInfo, leaf: &Leaf, is_accepted: bool) -> Result<Self, Error> {
+        let credentials = Credentials {
+            admission,
+            own: Identity::new(leaf)?,
+            clients: pki::Roots::new(pki::tls::certs_from_pem(info.client_ca.as_bytes())?)?,
+            accepted: watch::Sender::new(is_accepted.then(|| ServerTime::of(&info))),
+            updating: tokio::sync::Mutex::default(),
+        };
+        credentials.trust(&info)?;
+        Ok(Self { info, credentials: Arc::new(credentials) })
     }
 
     /// Connects to the servers as this node. All of its components share these connections. Until shutdown, its
     /// certificate is renewed and the list of servers updated.
     pub fn connect(&self, shutdown: &Shutdown) -> Result<Balanced, Error> {
-        let own = self.own.clone();
-        let servers = self.cluster.connect(Some(&own))?;
-        self.keep_client_certificate(own, &servers, shutdown);
+        let cluster = &self.credentials.admission.cluster;
+        let servers = cluster.connect(Some(&self.credentials.own))?;
+        if self.credentials.accepted.borrow().is_some() {
+            self.credentials.log_joined();
+        }
+        NodeCertificate::register_metrics();
+        let (credentials, client) = (self.credentials.clone(), servers.client("kubelet"));
+        supervise("client certificate", shutdown, move || credentials.clone().keep_valid(client.clone()));
         let (list, informers) =
-            (self.cluster.servers().clone(), Informers::new(servers.client("coracle"), shutdown.clone()));
+            (cluster.servers().clone(), Informers::new(servers.client("coracle"), shutdown.clone()));
         supervise("servers", shutdown, move || client::balanced::follow(list.clone(), informers.clone()));
-        tracing::info!(node = self.node_name, servers = ?self.cluster.servers().all(), "joined the cluster");
         Ok(servers)
     }
 
     /// The authorities of other kubelets, and the identity that this node shows them. Both stay up to date.
     pub fn peer_tls(&self) -> (pki::Roots, Identity) {
-        (self.cluster.roots(), self.own.clone())
-    }
-
-    fn keep_client_certificate(&self, own: Identity, servers: &Balanced, shutdown: &Shutdown) {
-        let (certificate, leaf, client) = (self.certificate.clone(), self.leaf.clone(), servers.client("kubelet"));
-        let (servers, stop) = (self.cluster.servers().clone(), shutdown.clone());
-        supervise("client certificate", shutdown, move || {
-            let (own, servers) = (own.clone(), servers.clone());
-            let renewed = move |leaf: &Leaf| {
-                own.replace(leaf)?;
-                // Open connections keep the old certificate until they close.
-                servers.reconnect();
-                Ok(())
-            };
-            certificate.clone().renew(client.clone(), leaf.clone(), renewed, stop.clone())
-        });
+        (self.credentials.admission.cluster.roots(), self.credentials.own.clone())
     }
 
     /// The identity that the kubelet presents at `ips`, and the verifier of its clients. Both are kept up to date until
@@ -180,117 +178,27 @@ impl JoinedNode {
         servers: &Balanced,
         shutdown: &Shutdown,
     ) -> Result<(Identity, ClientVerifier), Error> {
-        let certificate = NodeCertificate {
-            dir: self.folder.0.clone(),
-            file: "serving-kubelet",
-            signer: SignerName::KubeletServing,
-            node: self.node_name.clone(),
-            sans: Sans { hostnames: vec![self.node_name.clone()], ips },
-        };
-        let serving = serving_certificate::keep(certificate.clone(), servers.client("kubelet"), shutdown)?;
-        let clients = pki::Roots::new(pki::tls::certs_from_pem(self.info.client_ca.as_bytes())?)?;
-        let new_keys = NewKeys {
-            client: servers.client("kubelet"),
-            cluster: self.cluster.clone(),
-            info_file: self.folder.info(),
-            clients: clients.clone(),
-            own: (self.certificate.clone(), self.own.clone()),
-            serving: (certificate, serving.clone()),
-        };
-        new_keys.trust(&self.info)?;
-        let stop = shutdown.clone();
+        let (credentials, client) = (self.credentials.clone(), servers.client("kubelet"));
+        let certificate =
+            credentials.admission.folder.serving_certificate(&credentials.admission.certificate.node, ips);
+        let serving = serving_certificate::keep(certificate.clone(), &credentials, client.clone(), shutdown)?;
+        let (new_keys, stop) =
+            (NewKeys { client, credentials, serving: (certificate, serving.clone()) }, shutdown.clone());
         supervise("keys of the cluster", shutdown, move || new_keys.clone().follow(stop.clone()));
-        Ok((serving, ClientVerifier::new(clients)))
+        Ok((serving, ClientVerifier::new(self.credentials.clients.clone())))
     }
 }
 
-/// Finds the cluster and reads its info. If no server answers, the info of an earlier start is used. A `leaf`
-/// that the cluster refuses is dropped, if a token can get another.
-async fn find_cluster(
-    agent: &Agent<'_>,
-    folder: &ClusterFolder,
-    leaf: &mut Option<Leaf>,
-) -> Result<(ClusterClient, ClusterInfo), Error> {
-    let Some((ca_pem, saved)) = folder.load() else {
-        let cluster =
-            ClusterClient::find(agent.server, agent.token.ok_or(Error::TokenNeeded)?, Some(folder.servers())).await?;
-        let info = cluster_info(&cluster, None).await?;
-        pki::write_private(&folder.authority(), cluster.ca_pem().as_bytes())?;
-        folder.save(&info)?;
-        cluster.follow(&info)?;
-        return Ok((cluster, info));
-    };
-    let cluster = ClusterClient::known(agent.server, agent.token, folder.servers(), ca_pem)?;
-    cluster.follow(&saved)?;
-    cluster.check_token().await?;
-    let asking = async {
-        match cluster_info(&cluster, leaf.as_ref()).await {
-            // The authorities were replaced while this node was away.
-            Err(Error::Token(TokenProblem::Unknown(_))) if leaf.is_some() && agent.token.is_some() => {
-                cluster_info(&cluster, None).await.inspect(|_| *leaf = None)
-            }
-            answer => answer,
-        }
-    };
-    match tokio::time::timeout(SERVERS_TIMEOUT, asking).await {
-        Ok(Ok(info)) => {
-            cluster.follow(&info)?;
-            // A full disk must not keep the node from starting.
-            if let Err(error) = folder.save(&info) {
-                tracing::warn!(error = error.to_string(), "cannot save the cluster info");
-            }
-            return Ok((cluster, info));
-        }
-        Ok(Err(error)) => tracing::warn!(error = error.to_string(), "starting with the saved cluster info"),
-        Err(_) => tracing::warn!("no server answers; starting with the saved cluster info"),
+/// Fails if `--server` and the token are for another cluster than the one that has accepted this node.
+async fn check_token(server: &str, admission: &Admission, token: &JoinToken) -> Result<(), Error> {
+    if admission.folder.history().fits(token) {
+        return Ok(());
     }
-    Ok((cluster, saved))
-}
-
-async fn cluster_info(cluster: &ClusterClient, leaf: Option<&Leaf>) -> Result<ClusterInfo, Error> {
-    let info: ClusterInfo = cluster.cluster_info_as(leaf).await?;
-    let now = SystemClock.wall().as_secs();
-    info.check_agent(component_base::version::KUBERNETES, now)?;
-    Ok(info)
-}
-
-async fn request_with_token(cluster: &ClusterClient, certificate: &NodeCertificate) -> Result<Leaf, Error> {
-    let requested = certificate.request(&cluster.with_token()?).await;
-    requested.map_err(|error| match error {
-        Error::Api(cause) => cluster.explain(&cause),
-        other => Error::Node { node: certificate.node.clone(), cause: Box::new(other) },
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn saved_cluster_info_is_loaded_with_its_authority() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let data_dir = dir.path().join("data");
-        let folder = ClusterFolder::create(&data_dir).expect("created");
-        let info = ClusterInfo {
-            server_ca: String::new(),
-            admin_epoch: String::new(),
-            ranges: crate::protocol::ClusterRanges {
-                cluster_cidr: "10.42.0.0/16".parse().expect("a range"),
-                service_cidr: "10.43.0.0/16".parse().expect("a range"),
-                cluster_dns: "10.43.0.10".parse().expect("an address"),
-            },
-            secondary: None,
-            cluster_domain: "cluster.local".to_owned(),
-            flannel_backend: "vxlan".to_owned(),
-            disabled: Vec::new(),
-            embedded_registry: false,
-            client_ca: "pem".to_owned(),
-            version: component_base::version::KUBERNETES.to_owned(),
-            time: 0,
-        };
-        folder.save(&info).expect("saved");
-        assert!(!has_joined(&data_dir), "both or nothing");
-        pki::write_private(&folder.authority(), b"ca").expect("written");
-        assert_eq!(folder.load().expect("both").1.cluster_domain, "cluster.local");
+    if let Ok(Ok(_)) = timeout(SERVERS_TIMEOUT, ClusterClient::find(server, &token.to_string(), None)).await {
+        return Err(Error::Token(TokenProblem::NotThisMachine));
     }
+    tracing::warn!(
+        "--token is for another cluster, or for authorities that were replaced; this node could not join again with it"
+    );
+    Ok(())
 }

@@ -11,7 +11,7 @@ use component_base::metrics::register;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use kube::api::{Api, ObjectMeta, PostParams};
-use pki::{KeyPair, Leaf, Sans, SignerName};
+use pki::{Identity, KeyPair, Leaf, Roots, Sans, SignerName};
 use prometheus_client::metrics::gauge::Gauge;
 
 use crate::error::Error;
@@ -25,8 +25,6 @@ static SERVING_FAILURES: LazyLock<Gauge> =
 
 /// How long to wait until a request is approved or denied.
 const DECISION_LIMIT: Duration = Duration::from_secs(60);
-/// The pause between attempts to renew.
-const RETRY_PAUSE: Duration = Duration::from_secs(30);
 const NODES: &[&str] = &["system:nodes"];
 
 /// A certificate of the node `node`, kept in `<file>.crt` and `<file>.key` in the folder `dir`.
@@ -63,7 +61,8 @@ impl NodeCertificate {
         Ok(key)
     }
 
-    /// Loads the certificate if it is for this node and these names and has not expired.
+    /// Loads the certificate if it is for this node and these names. The servers judge its times: this
+    /// machine's clock may be wrong.
     pub fn load(&self) -> Result<Option<Leaf>, Error> {
         let (Some(pem), key) = (read(&self.path("crt"))?, self.key()?) else { return Ok(None) };
         let Some(cert) = pki::tls::certs_from_pem(&pem).ok().and_then(|certs| certs.into_iter().next()) else {
@@ -72,7 +71,6 @@ impl NodeCertificate {
         let Some(facts) = pki::inspect::certificate_facts(&cert) else { return Ok(None) };
         let usable = facts.public_key == key.spki()
             && facts.common_name == self.subject()
-            && facts.not_after > unix_now()
             && pki::sans_of(&cert).is_ok_and(|sans| sans.normalized() == self.sans.clone().normalized());
         Ok(usable.then_some(Leaf { cert, key }))
     }
@@ -88,42 +86,23 @@ impl NodeCertificate {
         Ok(Leaf { cert, key })
     }
 
-    /// Replaces `current` before it expires, until shutdown. Requests are made as `client`; `renewed` gets each new
-    /// certificate.
-    pub async fn renew(
-        self,
-        client: Client,
-        mut current: Leaf,
-        renewed: impl Fn(&Leaf) -> Result<(), Error>,
-        shutdown: Shutdown,
-    ) -> Result<(), Error> {
-        let failures = match self.signer {
-            SignerName::KubeletServing => &*SERVING_FAILURES,
-            _ => &*CLIENT_FAILURES,
+    /// Requests a certificate as `client`, and has `identity` present it.
+    pub async fn renew(&self, client: &Client, identity: &Identity) -> Result<(), Error> {
+        identity.replace(&self.request(client).await.inspect_err(|_| self.count_failure())?)?;
+        tracing::info!(certificate = self.file, "renewed a certificate");
+        Ok(())
+    }
+
+    pub fn count_failure(&self) {
+        match self.signer {
+            SignerName::KubeletServing => SERVING_FAILURES.inc(),
+            _ => CLIENT_FAILURES.inc(),
         };
-        loop {
-            if shutdown.race(tokio::time::sleep(until_renewal(&current.cert))).await.is_none() {
-                return Ok(());
-            }
-            match self.request(&client).await {
-                Ok(leaf) => {
-                    renewed(&leaf)?;
-                    tracing::info!(certificate = self.file, "renewed a certificate");
-                    current = leaf;
-                }
-                Err(error) => {
-                    failures.inc();
-                    tracing::warn!(
-                        certificate = self.file,
-                        error = error.to_string(),
-                        "cannot renew a certificate, retrying"
-                    );
-                    if shutdown.race(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {
-                        return Ok(());
-                    }
-                }
-            }
-        }
+    }
+
+    /// Makes the metrics appear before the first failure.
+    pub fn register_metrics() {
+        [&CLIENT_FAILURES, &SERVING_FAILURES].into_iter().for_each(|gauge| _ = LazyLock::force(gauge));
     }
 }
 
@@ -135,15 +114,18 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     }
 }
 
-fn unix_now() -> i64 {
+pub(crate) fn unix_now() -> i64 {
     i64::try_from(SystemClock.wall().as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The time until four fifths of a certificate's life have passed.
-fn until_renewal(cert: &[u8]) -> Duration {
-    let Some(facts) = pki::inspect::certificate_facts(cert) else { return Duration::ZERO };
-    let at = facts.not_before + (facts.not_after - facts.not_before) / 5 * 4;
-    Duration::from_secs(u64::try_from(at - unix_now()).unwrap_or(0))
+/// The time from `now` until four fifths of the certificate's life have passed. Zero if it is not valid yet, because the
+/// clock was set back, or if none of the `authorities` has signed it.
+pub(crate) fn until_renewal(identity: &Identity, authorities: &Roots, now: i64) -> Duration {
+    let trusted = pki::tls::certs_from_pem(authorities.to_pem().as_bytes()).unwrap_or_default();
+    let cert = identity.certificate().filter(|cert| trusted.iter().any(|ca| pki::inspect::is_signed_by(cert, ca)));
+    let facts = cert.and_then(|cert| pki::inspect::certificate_facts(&cert)).filter(|facts| facts.not_before <= now);
+    let at = facts.map_or(now, |facts| facts.not_before + (facts.not_after - facts.not_before) / 5 * 4);
+    Duration::from_secs(u64::try_from(at - now).unwrap_or(0))
 }
 
 /// Creates a CertificateSigningRequest and waits for its certificate. Returns it as PEM.
@@ -215,10 +197,15 @@ mod tests {
         pki::write_private(&one.path("crt"), pem.expect("signed").as_bytes()).expect("written");
         let leaf = one.load().expect("good").expect("there");
         assert_eq!(leaf.key.spki(), key.spki());
-        assert!(until_renewal(&leaf.cert) > Duration::from_secs(280 * 24 * 3600));
+        let identity = Identity::new(&leaf).expect("usable");
+        let days_left = |authority: &Authority, days: i64| {
+            let roots = pki::tls::roots([authority.cert()]).expect("usable");
+            until_renewal(&identity, &roots, unix_now() + days * 86400).as_secs() / 86400
+        };
+        assert_eq!([0, 200, 300, 400, -1].map(|days| days_left(&ca, days)), [291, 91, 0, 0, 0]);
+        assert_eq!(days_left(&Authority::generate("ca").expect("another"), 0), 0);
         assert!(kept("n2", "n1").load().expect("no error").is_none(), "another node");
         assert!(kept("n1", "other").load().expect("no error").is_none(), "other names");
-        assert_eq!(until_renewal(b"nothing"), Duration::ZERO);
     }
 
     #[test]

@@ -1,18 +1,30 @@
 //! The certificate that a node's kubelet presents. The cluster signs it only after the node has registered its
 //! addresses.
 
+use std::time::Duration;
+
 use client::{Client, Informers, Scope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
-use pki::{Identity, Leaf};
+use pki::{Identity, Roots};
+use tokio::sync::watch;
 
+use crate::credentials::{Credentials, ServerTime};
 use crate::error::Error;
-use crate::node_certificate::NodeCertificate;
+use crate::node_certificate::{NodeCertificate, until_renewal};
+
+/// The pause after an attempt to renew, unless the servers have accepted the node anew.
+const PAUSE: Duration = Duration::from_secs(10);
 
 /// Returns an identity at once and replaces its certificate until shutdown. Until the cluster has signed the first one,
 /// it is a certificate that nobody trusts.
-pub fn keep(certificate: NodeCertificate, client: Client, shutdown: &Shutdown) -> Result<Identity, Error> {
+pub fn keep(
+    certificate: NodeCertificate,
+    credentials: &Credentials,
+    client: Client,
+    shutdown: &Shutdown,
+) -> Result<Identity, Error> {
     let first = match certificate.load()? {
         Some(leaf) => leaf,
         None => pki::Authority::generate("coracle-not-signed-yet")?.issue_server(
@@ -22,33 +34,61 @@ pub fn keep(certificate: NodeCertificate, client: Client, shutdown: &Shutdown) -
         )?,
     };
     let identity = Identity::new(&first)?;
-    let (own, stop) = (identity.clone(), shutdown.clone());
-    supervise("serving certificate", shutdown, move || {
-        let (certificate, client, own, stop) = (certificate.clone(), client.clone(), own.clone(), stop.clone());
-        async move {
-            let leaf = match certificate.load()? {
-                Some(leaf) => leaf,
-                None => match stop.race(request_first(&certificate, &client, &stop)).await {
-                    Some(leaf) => leaf?,
-                    None => return Ok(()),
-                },
-            };
-            own.replace(&leaf)?;
-            certificate.renew(client, leaf, move |leaf| Ok(own.replace(leaf)?), stop).await
-        }
-    });
+    let renewal = Renewal {
+        certificate,
+        identity: identity.clone(),
+        authorities: credentials.admission.cluster.roots(),
+        accepted: credentials.accepted.subscribe(),
+        client,
+    };
+    supervise("serving certificate", shutdown, move || renewal.clone().run());
     Ok(identity)
 }
 
-/// Waits until the Node has the addresses of the certificate, then requests it.
-async fn request_first(certificate: &NodeCertificate, client: &Client, stop: &Shutdown) -> Result<Leaf, Error> {
-    let informers = Informers::new(client.clone(), stop.clone());
+#[derive(Clone)]
+struct Renewal {
+    certificate: NodeCertificate,
+    identity: Identity,
+    authorities: Roots,
+    /// Changes after each jump of the clock, among other times.
+    accepted: watch::Receiver<Option<ServerTime>>,
+    client: Client,
+}
+
+impl Renewal {
+    async fn run(mut self) -> Result<(), Error> {
+        loop {
+            let accepted = *self.accepted.borrow_and_update();
+            let mut wait =
+                accepted.map_or(Duration::MAX, |time| until_renewal(&self.identity, &self.authorities, time.now()));
+            if wait.is_zero() {
+                wait_for_addresses(&self.certificate, &self.client).await?;
+                if let Err(error) = self.certificate.renew(&self.client, &self.identity).await
+                    && client::should_log("serving certificate")
+                {
+                    tracing::warn!(error = error.to_string(), "cannot renew the kubelet's certificate, retrying");
+                }
+                wait = PAUSE;
+            }
+            if let Ok(Err(_)) = tokio::time::timeout(wait, self.accepted.changed()).await {
+                // The agent is stopping.
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Waits until the Node has the addresses of the certificate.
+async fn wait_for_addresses(certificate: &NodeCertificate, client: &Client) -> Result<(), Error> {
+    let stop = Shutdown::new();
+    let _stop = stop.token().drop_guard();
+    let informers = Informers::new(client.clone(), stop);
     let mut changes = informers.get::<Node>(Scope::object("", &certificate.node)).subscribe();
     let own: Vec<String> = certificate.sans.ips.iter().map(ToString::to_string).collect();
     while let Some(change) = changes.next().await {
         let addresses = change.new.as_ref().and_then(|node| node.status.as_ref()?.addresses.as_ref());
         if addresses.is_some_and(|known| own.iter().all(|own| known.iter().any(|address| address.address == *own))) {
-            return certificate.request(client).await;
+            return Ok(());
         }
     }
     Err(Error::NodeWatch)

@@ -73,22 +73,30 @@ pub async fn check_lineage(
     data_dir: &Path,
     resync: bool,
     lineage: impl Future<Output = Result<Lineage, join::Error>>,
+    missed_rotation: impl Future<Output = bool>,
 ) -> Result<(), StartError> {
     if !ServerFolder::of(data_dir).has_joined() {
         return Ok(());
     }
     let Some(own) = offline::owner(&data_dir.join("server/db"))? else { return Ok(()) };
-    let answer = tokio::time::timeout(LINEAGE_TIMEOUT, lineage).await;
+    let (answer, missed_rotation) = tokio::join!(
+        tokio::time::timeout(LINEAGE_TIMEOUT, lineage),
+        tokio::time::timeout(LINEAGE_TIMEOUT, missed_rotation)
+    );
+    let missed_rotation = missed_rotation.unwrap_or(false);
     let cluster = match answer
         .map_or_else(|_| Err("no answer in time".to_owned()), |answer| answer.map_err(|error| error.to_string()))
     {
         Ok(cluster) => cluster,
+        Err(_) if missed_rotation => return Err(StartError::MissedRotation),
         Err(error) => {
             tracing::info!(error, "cannot compare this server's data with the cluster of --server; starting with it");
             return Ok(());
         }
     };
-    let Some(reason) = why_not_a_member(&own, &cluster) else { return Ok(()) };
+    let outdated =
+        missed_rotation.then_some("the cluster's certificate authorities were replaced while this server was away");
+    let Some(reason) = why_not_a_member(&own, &cluster).or(outdated) else { return Ok(()) };
     if !resync {
         return Err(StartError::ForeignData(reason));
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 
 use super::Host;
+use super::clocks::FakeClock;
 use super::scenarios::{explained, wait_nodes};
 use super::together::step;
 use crate::cluster::binary;
@@ -123,13 +124,10 @@ fn state(server: &Host, k: &Kubectl) -> anyhow::Result<BTreeSet<String>> {
 
 /// Joins with a clock an hour behind and an hour ahead, using a stand-in for the C library's clock.
 fn wrong_clocks(stranger: &Host, url: &str, token: &str) -> anyhow::Result<()> {
-    let library = binary().with_file_name("libpreload.so");
-    ensure!(library.exists(), "{} is missing: cargo build -p preload", library.display());
-    let faults = crate::host::work_dir().join("clock");
+    let clock = FakeClock::new("stranger")?;
     for (hours, agent) in [(1, "3600 s ahead of the server's; set it"), (-1, "3600 s behind the server's; set it")] {
-        let nanos: i64 = hours * 3600 * 1_000_000_000;
-        std::fs::write(&faults, [&nanos.to_ne_bytes()[..], &[0; 16]].concat())?;
-        let environment = [("LD_PRELOAD", library.as_path()), ("CORACLE_FAULTS", faults.as_path())];
+        clock.set(hours * 3600)?;
+        let environment = clock.environment.each_ref().map(|(name, path)| (*name, path.as_path()));
         for (role, part) in [("agent", agent), ("server", "the clocks of the two servers differ by")] {
             let line = format!("{role} -s {url} -t {token}");
             refused_by(stranger, &environment, &binary(), &line, &[part, "timedatectl"])?;

@@ -40,6 +40,8 @@ pub const CORE: &[(&str, Scenario)] = &[
 pub const LONG: &[(&str, Scenario)] = &[
     ("no_request_stops_a_server", super::growth::is_contained),
     ("installed_killed_and_uninstalled", installing::installed_and_removed),
+    ("machines_that_miss_a_rotation_return", super::lockouts::end_with_a_token),
+    ("certificates_follow_a_leaping_clock", super::clocks::leap),
     ("work_moves_off_nodes", work::moves),
     ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
     ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),

@@ -1,0 +1,134 @@
+//! Asks whether the servers still accept a node that has joined, and joins again with a token if they do not.
+
+use std::sync::Arc;
+
+use component_base::clock::{Clock as _, SystemClock};
+use pki::{Identity, JoinToken, Leaf};
+
+use crate::cluster_client::ClusterClient;
+use crate::cluster_folder::ClusterFolder;
+use crate::error::{Error, Lockout, ServerProblem, TokenProblem};
+use crate::node_certificate::{NodeCertificate, unix_now};
+use crate::protocol::{ClusterInfo, ClusterInfoResponse};
+
+/// Returns the agent's token, if it has one. The token may change while the agent runs.
+pub type ReadToken = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
+pub(crate) enum Answer {
+    Accepted(Box<ClusterInfoResponse>),
+    Refused(Lockout),
+}
+
+pub(crate) struct Admission {
+    pub cluster: ClusterClient,
+    pub folder: ClusterFolder,
+    /// The certificate by which the servers know this node.
+    pub certificate: NodeCertificate,
+    pub read_token: ReadToken,
+}
+
+impl Admission {
+    /// Presents `own` on a new connection. An error says nothing about the certificate.
+    pub async fn ask(&self, own: &Identity) -> Result<Answer, Error> {
+        // One server may be a removed one that still has the old authority. Each attempt goes to the next.
+        for _ in self.cluster.servers().all() {
+            match self.cluster.cluster_info_as(Some(own)).await {
+                Err(Error::Server { problem: ServerProblem::Certificate, .. }) => {}
+                Err(Error::Token(TokenProblem::Unknown(_))) => {
+                    return Ok(Answer::Refused(self.why_refused(own).await?));
+                }
+                answer => return answer.map(Answer::Accepted),
+            }
+        }
+        Ok(Answer::Refused(Lockout::UnknownAuthority))
+    }
+
+    async fn why_refused(&self, own: &Identity) -> Result<Lockout, Error> {
+        let first = |pem: &str| pki::tls::certs_from_pem(pem.as_bytes()).ok()?.into_iter().next();
+        let (current, known) = (first(&self.cluster.current_authority().await?), first(&self.cluster.roots().to_pem()));
+        let signer = self.folder.load().and_then(|(_, info)| first(&info.client_ca));
+        let cert = own.certificate().ok_or(Error::IssuedCertificate)?;
+        // The node may have learned of the new authorities, but not got their certificate any more.
+        if current != known || signer.is_some_and(|signer| !pki::inspect::is_signed_by(&cert, &signer)) {
+            return Ok(Lockout::AuthoritiesReplaced);
+        }
+        let has_expired = pki::inspect::certificate_facts(&cert).is_some_and(|facts| facts.not_after < unix_now());
+        Ok(if has_expired { Lockout::Expired } else { Lockout::Refused })
+    }
+
+    /// Gets a new certificate with the token, and saves it with the servers' present authorities.
+    ///
+    /// `held` is the token that the agent had when the servers last accepted it. It cannot introduce an authority, or
+    /// a leaked and replaced one could win the node back.
+    pub async fn rejoin(&self, cause: Lockout, held: Option<&str>) -> Result<(ClusterInfo, Leaf), Error> {
+        let text = (self.read_token)().ok_or(Error::LockedOut(cause))?;
+        let joining = async {
+            let token = parse(&text)?;
+            let cluster = match cause {
+                Lockout::UnknownAuthority => self.introduced_by(token, held == Some(text.as_str())).await?,
+                _ => self.trusted_with(token).await?,
+            };
+            self.join(&cluster).await
+        };
+        joining.await.map_err(|error| match error {
+            Error::Token(TokenProblem::NotThisMachine) => error,
+            Error::Token(problem) => Error::OldToken { cause, problem },
+            error => Error::Rejoin { cause, error: Box::new(error) },
+        })
+    }
+
+    /// The servers, whose certificates this node trusts, with a token of their present or an earlier authority.
+    async fn trusted_with(&self, token: JoinToken) -> Result<ClusterClient, Error> {
+        match self.folder.history().fits(&token) {
+            true => Ok(self.cluster.using(token)),
+            false => self.cluster.vouched_for_by(&token, self.folder.servers()).await,
+        }
+    }
+
+    /// Servers with an unknown authority, if the token vouches for it and they continue this node's cluster.
+    async fn introduced_by(&self, token: JoinToken, is_unchanged: bool) -> Result<ClusterClient, Error> {
+        if token.ca_hash.is_none() {
+            return Err(Error::Token(TokenProblem::NoHash));
+        }
+        let cluster = self.cluster.vouched_for_by(&token, self.folder.servers()).await?;
+        if is_unchanged {
+            return Err(Error::Token(TokenProblem::Unchanged));
+        }
+        let (history, response) = (self.folder.history(), cluster.cluster_info::<ClusterInfoResponse>().await?);
+        match history.fits(&token) || history.is_related_to(&response.lineage) {
+            true => Ok(cluster),
+            false => Err(Error::Token(TokenProblem::NotThisMachine)),
+        }
+    }
+
+    /// Gets the cluster info and a certificate from `cluster`, which has a token.
+    pub async fn join(&self, cluster: &ClusterClient) -> Result<(ClusterInfo, Leaf), Error> {
+        let response = checked(cluster.cluster_info().await?)?;
+        let leaf = self.request_certificate(cluster).await?;
+        self.folder.save(&response)?;
+        if let Some(signer) =
+            pki::tls::certs_from_pem(response.cluster.server_ca.as_bytes()).unwrap_or_default().first()
+        {
+            self.folder.save_authority(&pki::to_pem("CERTIFICATE", signer))?;
+        }
+        self.cluster.follow(&response.cluster)?;
+        Ok((response.cluster, leaf))
+    }
+
+    pub async fn request_certificate(&self, cluster: &ClusterClient) -> Result<Leaf, Error> {
+        self.certificate.request(&cluster.with_token()?).await.map_err(|error| match error {
+            Error::Api(cause) => cluster.explain(&cause),
+            other => Error::Node { node: self.certificate.node.clone(), cause: Box::new(other) },
+        })
+    }
+}
+
+pub(crate) fn parse(token: &str) -> Result<JoinToken, Error> {
+    JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))
+}
+
+/// Refuses a cluster whose version or clock does not fit this agent.
+pub(crate) fn checked(response: ClusterInfoResponse) -> Result<ClusterInfoResponse, Error> {
+    response.cluster.check_agent(component_base::version::KUBERNETES, SystemClock.wall().as_secs())?;
+    Ok(response)
+}

@@ -1,0 +1,182 @@
+//! What an agent keeps on disk about its cluster, so that the node and its pods can start without a server.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use pki::{JoinToken, Sans, SignerName};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::node_certificate::NodeCertificate;
+use crate::protocol::{ClusterInfo, ClusterInfoResponse, Lineage};
+
+const HISTORY: &str = "history.json";
+
+#[derive(Clone)]
+pub(crate) struct ClusterFolder(PathBuf);
+
+impl ClusterFolder {
+    pub fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join("agent/cluster"))
+    }
+
+    pub fn create(data_dir: &Path) -> Result<Self, Error> {
+        let folder = Self::of(data_dir);
+        std::fs::create_dir_all(&folder.0).map_err(|cause| Error::DataDir { path: data_dir.to_owned(), cause })?;
+        for dir in [data_dir, folder.0.as_path()] {
+            std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
+                .map_err(|cause| Error::file(dir, cause))?;
+        }
+        Ok(folder)
+    }
+
+    fn authority(&self) -> PathBuf {
+        self.0.join("server-ca.crt")
+    }
+
+    fn info(&self) -> PathBuf {
+        self.0.join("cluster.json")
+    }
+
+    pub fn servers(&self) -> PathBuf {
+        self.0.join("servers.json")
+    }
+
+    /// The certificate by which the servers know this node.
+    pub fn client_certificate(&self, node: &str) -> NodeCertificate {
+        NodeCertificate {
+            dir: self.0.clone(),
+            file: "client-kubelet",
+            signer: SignerName::KubeApiserverClientKubelet,
+            node: node.to_owned(),
+            sans: Sans::default(),
+        }
+    }
+
+    /// The authority's certificate and the cluster info of the last start; both or nothing.
+    pub fn load(&self) -> Option<(String, ClusterInfo)> {
+        let ca_pem = std::fs::read_to_string(self.authority()).ok()?;
+        let info = serde_json::from_slice(&std::fs::read(self.info()).ok()?).ok()?;
+        Some((ca_pem, info))
+    }
+
+    pub fn save_authority(&self, ca_pem: &str) -> Result<(), Error> {
+        Ok(pki::write_private(&self.authority(), ca_pem.as_bytes())?)
+    }
+
+    /// Saves what a trusted server has said. Writes only what has changed.
+    pub fn save(&self, response: &ClusterInfoResponse) -> Result<(), Error> {
+        let mut history = self.history();
+        history.add(response);
+        for (path, bytes) in [
+            (self.0.join(HISTORY), serde_json::to_vec(&history)?),
+            (self.info(), serde_json::to_vec(&ClusterInfo { time: 0, ..response.cluster.clone() })?),
+        ] {
+            if std::fs::read(&path).ok().as_ref() != Some(&bytes) {
+                pki::write_private(&path, &bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Version 0.2.0 has no file for it, so the saved authorities count too.
+    pub fn history(&self) -> History {
+        let bytes = std::fs::read(self.0.join(HISTORY)).unwrap_or_default();
+        let mut history: History = serde_json::from_slice(&bytes).unwrap_or_default();
+        if let Some((ca_pem, info)) = self.load() {
+            history.authorities.insert(pki::fingerprint(ca_pem.as_bytes()));
+            history.add_authorities(&info.server_ca);
+        }
+        history
+    }
+
+    /// The certificate that the kubelet presents at `ips`.
+    pub fn serving_certificate(&self, node: &str, ips: Vec<IpAddr>) -> NodeCertificate {
+        NodeCertificate {
+            file: "serving-kubelet",
+            signer: SignerName::KubeletServing,
+            sans: Sans { hostnames: vec![node.to_owned()], ips },
+            ..self.client_certificate(node)
+        }
+    }
+
+    pub fn remove(&self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0) {
+            tracing::warn!(%error, folder = %self.0.display(), "cannot remove the files of the failed join");
+        }
+    }
+}
+
+/// Tells this node's cluster from others, also after its authorities were replaced or it was restored.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct History {
+    /// The hashes of all authorities that the servers have had, as in tokens. They are not trusted for that.
+    authorities: BTreeSet<String>,
+    /// All ids that the cluster has had.
+    clusters: BTreeSet<u64>,
+}
+
+impl History {
+    fn add(&mut self, response: &ClusterInfoResponse) {
+        self.add_authorities(&response.cluster.server_ca);
+        self.clusters.extend(response.lineage.cluster.iter().chain(&response.lineage.earlier));
+    }
+
+    fn add_authorities(&mut self, pem: &str) {
+        let certs = pki::tls::certs_from_pem(pem.as_bytes()).unwrap_or_default();
+        self.authorities.extend(certs.iter().map(|cert| pki::fingerprint(pki::to_pem("CERTIFICATE", cert).as_bytes())));
+    }
+
+    /// Whether the token can be for this cluster, as far as its hash tells.
+    pub fn fits(&self, token: &JoinToken) -> bool {
+        token.ca_hash.as_ref().is_none_or(|hash| self.authorities.contains(hash))
+    }
+
+    pub fn is_related_to(&self, lineage: &Lineage) -> bool {
+        lineage.cluster.iter().chain(&lineage.earlier).any(|id| self.clusters.contains(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn response(server_ca: &str, cluster: u64) -> ClusterInfoResponse {
+        let response = json!({
+            "clusterCidr": "10.42.0.0/16", "serviceCidr": "10.43.0.0/16", "clusterDns": "10.43.0.10",
+            "clusterDomain": "cluster.local", "flannelBackend": "vxlan", "clientCa": "pem", "serverCa": server_ca,
+            "version": "v1.37.0", "time": 1, "lineage": { "cluster": cluster, "earlier": [], "members": [] },
+        });
+        serde_json::from_value(response).expect("a response")
+    }
+
+    #[test]
+    fn saved_cluster_info_is_loaded_with_its_authority() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let folder = ClusterFolder::create(&dir.path().join("data")).expect("created");
+        folder.save(&response("", 1)).expect("saved");
+        assert!(folder.load().is_none(), "both or nothing");
+        folder.save_authority("ca").expect("written");
+        assert_eq!(folder.load().expect("both").1.cluster_domain, "cluster.local");
+    }
+
+    #[test]
+    fn the_cluster_is_recognized_after_rotations_and_restores() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let folder = ClusterFolder::create(dir.path()).expect("created");
+        let pems = ["first", "second", "third", "foreign"]
+            .map(|name| pki::Authority::generate(name).expect("made").cert_pem());
+        folder.save_authority(&pems[0]).expect("written");
+        pems[..3].iter().for_each(|pem| folder.save(&response(pem, 7)).expect("saved"));
+        let history = folder.history();
+        let token = |pem: &String| JoinToken::parse(&format!("K10{}::server:x", pki::fingerprint(pem.as_bytes())));
+        assert_eq!(pems.each_ref().map(|pem| history.fits(&token(pem).expect("a token"))), [true, true, true, false]);
+        let lineage = |earlier: &[u64]| Lineage { cluster: Some(8), earlier: earlier.to_vec(), members: Vec::new() };
+        assert!(history.is_related_to(&lineage(&[7])) && !history.is_related_to(&lineage(&[6])));
+    }
+}

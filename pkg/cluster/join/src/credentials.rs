@@ -1,0 +1,145 @@
+//! Keeps a running agent's client certificate and authorities valid.
+//!
+//! The agent asks a server when its certificate is due, when its clock jumps, and when a request is rejected. The
+//! servers' clock decides what is due, because they verify the certificates.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::Client;
+use component_base::clock;
+use pki::{Identity, Roots};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep};
+
+use crate::admission::{Admission, Answer};
+use crate::error::{Error, Lockout, ServerProblem};
+use crate::node_certificate::{unix_now, until_renewal};
+use crate::protocol::{CLOCK_SKEW_MAX, ClusterInfo};
+
+/// The least time between two checks.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Between two checks while the clocks of node and server disagree. No event tells that the server's was set.
+const SKEWED_PAUSE: Duration = Duration::from_secs(20);
+
+/// The servers' time when they last accepted this node.
+#[derive(Clone, Copy)]
+pub(crate) struct ServerTime {
+    /// In Unix seconds.
+    said: i64,
+    at: Instant,
+}
+
+impl ServerTime {
+    pub fn of(info: &ClusterInfo) -> Self {
+        Self { said: info.time.cast_signed(), at: Instant::now() }
+    }
+
+    pub fn now(self) -> i64 {
+        self.said.saturating_add(self.at.elapsed().as_secs().cast_signed())
+    }
+}
+
+pub(crate) struct Credentials {
+    pub admission: Admission,
+    /// Presents the client certificate.
+    pub own: Identity,
+    /// The authorities of the kubelet's clients.
+    pub clients: Roots,
+    /// `None` until a server has accepted this node. Changes with each check that finds it accepted.
+    pub accepted: watch::Sender<Option<ServerTime>>,
+    /// Held while the cluster info is read and applied, so that an older one does not overwrite a newer one.
+    pub updating: Mutex<()>,
+}
+
+impl Credentials {
+    pub fn trust(&self, info: &ClusterInfo) -> Result<(), Error> {
+        self.clients.replace(pki::tls::certs_from_pem(info.client_ca.as_bytes())?, &info.admin_epoch)?;
+        self.admission.cluster.follow(info)
+    }
+
+    /// `client` acts as this node.
+    pub async fn keep_valid(self: Arc<Self>, client: Client) -> Result<(), Infallible> {
+        let (mut jumps, mut rejections) = (clock::jumps(), self.admission.cluster.servers().rejections());
+        let accepted = *self.accepted.borrow();
+        let mut held_token = accepted.and_then(|_| (self.admission.read_token)());
+        let mut wait = accepted.map_or(Duration::ZERO, |time| self.until_next_check(time));
+        loop {
+            tokio::select! {
+                () = sleep(wait) => {}
+                _ = jumps.changed() => {}
+                _ = rejections.changed() => {}
+            }
+            let token = (self.admission.read_token)();
+            match self.check(&client, held_token.as_deref()).await {
+                Ok(time) => {
+                    rejections.mark_unchanged();
+                    (held_token, wait) = (token, self.until_next_check(time).saturating_sub(PAUSE));
+                    if self.accepted.send_replace(Some(time)).is_none() {
+                        self.log_joined();
+                    }
+                }
+                Err(error) => {
+                    report(&error);
+                    wait = Duration::ZERO;
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    pub fn log_joined(&self) {
+        let Admission { certificate, cluster, .. } = &self.admission;
+        tracing::info!(node = certificate.node, servers = ?cluster.servers().all(), "joined the cluster");
+    }
+
+    fn until_next_check(&self, time: ServerTime) -> Duration {
+        let due = until_renewal(&self.own, &self.clients, time.now());
+        if time.now().abs_diff(unix_now()) > CLOCK_SKEW_MAX { due.min(SKEWED_PAUSE) } else { due }
+    }
+
+    async fn check(&self, client: &Client, held_token: Option<&str>) -> Result<ServerTime, Error> {
+        let _updating = self.updating.lock().await;
+        let response = match self.admission.ask(&self.own).await? {
+            Answer::Accepted(response) => response,
+            Answer::Refused(cause) => return self.rejoin(cause, held_token).await,
+        };
+        let time = ServerTime::of(&response.cluster);
+        self.trust(&response.cluster)?;
+        if let Err(error) = self.admission.folder.save(&response) {
+            tracing::warn!(error = error.to_string(), "cannot save the cluster info");
+        }
+        if until_renewal(&self.own, &self.clients, time.now()).is_zero() {
+            self.admission.certificate.renew(client, &self.own).await?;
+            // Open connections keep the old certificate until they close.
+            self.admission.cluster.servers().reconnect();
+        }
+        Ok(time)
+    }
+
+    async fn rejoin(&self, cause: Lockout, held_token: Option<&str>) -> Result<ServerTime, Error> {
+        let rejoined = self.admission.rejoin(cause, held_token).await;
+        let (info, leaf) = rejoined.inspect_err(|_| self.admission.certificate.count_failure())?;
+        self.trust(&info)?;
+        self.own.replace(&leaf)?;
+        self.admission.cluster.servers().reconnect();
+        tracing::info!(%cause, "joined again with the token");
+        Ok(ServerTime::of(&info))
+    }
+}
+
+fn report(error: &Error) {
+    // The client has logged that.
+    if matches!(error, Error::Server { problem: ServerProblem::Unreachable(_), .. }) {
+        return;
+    }
+    // Another number of seconds is no news.
+    if !client::should_log(error.to_string().replace(char::is_numeric, "")) {
+        return;
+    }
+    match error {
+        Error::LockedOut(_) | Error::OldToken { .. } => tracing::error!("{error}"),
+        _ => tracing::warn!(error = error.to_string(), "cannot check or renew this node's certificate, retrying"),
+    }
+}
