@@ -60,14 +60,11 @@ async fn accept(listener: TcpListener, servers: Arc<[Server]>) {
     }
 }
 
-/// Skips servers that are down, because some scenarios restart one.
 async fn pass(mut client: TcpStream, servers: Arc<[Server]>, turn: usize) -> std::io::Result<()> {
-    for server in servers.iter().cycle().skip(turn % servers.len()).take(servers.len()) {
-        let Ok(mut onward) = TcpStream::connect(&server.address).await else { continue };
-        server.connections.fetch_add(1, Ordering::Relaxed);
-        client.set_nodelay(true)?;
-        onward.set_nodelay(true)?;
-        return tokio::io::copy_bidirectional(&mut client, &mut onward).await.map(drop);
-    }
-    Ok(())
+    let server = &servers[turn % servers.len()];
+    let mut onward = TcpStream::connect(&server.address).await?;
+    server.connections.fetch_add(1, Ordering::Relaxed);
+    client.set_nodelay(true)?;
+    onward.set_nodelay(true)?;
+    tokio::io::copy_bidirectional(&mut client, &mut onward).await.map(drop)
 }

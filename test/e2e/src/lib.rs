@@ -58,7 +58,7 @@ fn run(words: &[String]) -> anyhow::Result<usize> {
     let chosen: Vec<_> = scenarios::ALL
         .iter()
         .filter(|(name, _)| filters.is_empty() || filters.iter().any(|f| name.contains(f)))
-        .filter(|(name, _)| !(has_three && scenarios::OF_ONE_SERVER.contains(name)))
+        .filter(|(name, _)| !has_three || scenarios::OF_THE_API.contains(name))
         .collect();
     anyhow::ensure!(!chosen.is_empty(), "no scenario is named like {filters:?}");
     host::prepare()?;

@@ -75,9 +75,24 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("kill_loses_nothing_acknowledged", crash::twenty_kills),
 ];
 
-/// These are about the process of a single server, so `--three-servers` leaves them out.
-pub const OF_ONE_SERVER: &[&str] =
-    &["mistakes_get_one_clear_line", "loops_run_as_their_own_processes", "kill_loses_nothing_acknowledged"];
+/// The scenarios that `--three-servers` runs. The others are about the node, or about the process of a single server.
+pub const OF_THE_API: &[&str] = &[
+    "web_deployment_is_reached_healed_scaled_and_rolled",
+    "kubectl_reads_and_edits",
+    "kubectl_describes_and_explains",
+    "kubectl_applies_on_the_server",
+    "helm_installs_upgrades_and_rolls_back",
+    "logs_exec_cp_port_forward",
+    "jobs_complete_and_fail",
+    "configuration_reaches_containers",
+    "a_namespace_takes_its_contents_with_it",
+    "node_ports_belong_to_one_service",
+    "roles_grant_and_nothing_else",
+    "quota_and_limits_hold",
+    "other_clients_work",
+    "an_operator_with_kube_rs_looks_after_its_objects",
+    "an_operator_in_python_looks_after_its_objects",
+];
 
 /// Objects for any namespace.
 const SETTINGS: &str = "
