@@ -1,4 +1,4 @@
-//! Checks the manual: links to headings resolve, and pages describe only the present.
+//! Checks the manual: links resolve, also in a release, and pages describe only the present.
 
 use std::path::{Path, PathBuf};
 
@@ -27,11 +27,37 @@ fn anchors(text: &str) -> Vec<String> {
     headings.map(slug).collect()
 }
 
+fn link_targets(text: &str) -> impl Iterator<Item = &str> {
+    text.split("](").skip(1).filter_map(|rest| rest.split(')').next())
+}
+
+#[test]
+fn a_release_has_every_file_that_its_manual_links() {
+    let release = tempfile::tempdir().expect("a temporary folder");
+    let packed = std::process::Command::new(root().join("hack/package/manual")).arg(release.path()).status();
+    assert!(packed.expect("the script starts").success());
+    let mut left = vec![release.path().to_owned()];
+    let mut broken = Vec::new();
+    while let Some(path) = left.pop() {
+        left.extend(std::fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
+        if path.extension().is_some_and(|end| end == "md") {
+            let text = std::fs::read_to_string(&path).expect("a page can be read");
+            let files = link_targets(&text)
+                .filter(|target| !target.contains(':'))
+                .filter_map(|target| target.split('#').next());
+            let missing = files.filter(|file| !file.is_empty() && !path.with_file_name(file).exists());
+            broken.extend(missing.map(|file| format!("{}: {file}", path.display())));
+        }
+    }
+    assert!(release.path().join("docs/outage.svg").exists());
+    assert!(broken.is_empty(), "add these to hack/package/manual: {broken:#?}");
+}
+
 #[test]
 fn links_to_headings_resolve() {
     let mut broken = Vec::new();
     for (path, text) in pages() {
-        for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+        for target in link_targets(&text) {
             let Some((file, anchor)) = target.split_once('#').filter(|_| !target.contains("://")) else { continue };
             let page = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
             let found = std::fs::read_to_string(&page).is_ok_and(|text| anchors(&text).iter().any(|it| it == anchor));
