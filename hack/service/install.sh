@@ -148,6 +148,33 @@ put_environment() {
     mv -f "$file.new" "$file"
 }
 
+# The data folder of the installed service, or nothing if the program cannot tell.
+data_dir() { "$from/coracle" settings --get data-dir 2>/dev/null || true; }
+
+has_data() { [ -e "$1/server/db" ] || [ -e "$1/agent/cluster" ]; }
+
+# put_service FLAG…: writes the unit and its variables. If they lose the data folder, the service would start without its data.
+put_service() {
+    before=
+    [ -n "$root" ] || [ ! -e "$unit_dir/$name.service" ] || before=$(data_dir)
+    if [ -n "$before" ]; then
+        kept=$(mktemp -d)
+        trap 'rm -rf "$kept"' EXIT
+        cp -p "$unit_dir/$name.service" "$kept/"
+        [ ! -e "$etc_dir/$name.env" ] || cp -p "$etc_dir/$name.env" "$kept/"
+    fi
+    put_unit "$@"
+    put_environment
+    [ -n "$before" ] && has_data "$before" || return 0
+    after=$(data_dir)
+    # A folder that this run names is meant.
+    case "${CORACLE_DATA_DIR:+ -d} $*" in *" -d"* | *" --data-dir"*) return 0 ;; esac
+    [ -n "$after" ] && ! has_data "$after" || return 0
+    cp -p "$kept/$name.service" "$unit_dir/"
+    if [ -e "$kept/$name.env" ]; then cp -p "$kept/$name.env" "$etc_dir/"; else rm -f "$etc_dir/$name.env"; fi
+    die "the data is in $before, but the service would use $after: pass the earlier flags and variables again, or set INSTALL_CORACLE_KEEP_FLAGS=1"
+}
+
 start_service() {
     systemctl daemon-reload
     [ -n "${INSTALL_CORACLE_SKIP_ENABLE:-}" ] || systemctl --quiet enable "$name.service"
@@ -169,11 +196,10 @@ name=$(name_of "$role")
 [ -n "$root" ] || check_machine
 check_archive
 check_version
+put_service "$@"
 put "$from/coracle" "$bin_dir/coracle" 0755
 put "$from/coracle-killall" "$bin_dir/coracle-killall" 0755
 put "$from/coracle-uninstall" "$bin_dir/coracle-uninstall" 0755
-put_unit "$@"
-put_environment
 if [ -n "$root" ]; then
     say "$name $version is in $root"
 else

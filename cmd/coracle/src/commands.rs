@@ -9,6 +9,7 @@ pub mod keys;
 pub mod loops;
 pub mod reset;
 mod restore;
+pub mod settings;
 pub mod snapshot;
 pub mod status;
 pub mod store;

@@ -16,6 +16,7 @@ mod config_flags;
 pub mod config_keys;
 mod config_sources;
 mod config_values;
+pub mod effective;
 pub mod images;
 pub mod joining;
 pub mod k3s;
@@ -83,6 +84,8 @@ pub enum Command {
     Ctr(Passthrough),
     /// Check whether this machine can run a node
     CheckConfig(CheckOptions),
+    /// Print the settings of this machine's server or agent, from its flags, configuration files and variables
+    Settings(SettingsOptions),
     /// Print a shell completion script
     Completion {
         /// bash, elvish, fish, powershell or zsh
@@ -297,6 +300,19 @@ pub struct CheckOptions {
     /// Folder for all state
     #[arg(long, short = 'd', value_name = "DIR", default_value = "/var/lib/coracle")]
     pub data_dir: PathBuf,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct SettingsOptions {
+    /// Print only the value of this key, even a secret one; a list has a line for each item
+    #[arg(long, value_name = "KEY")]
+    pub get: Option<String>,
+    /// Print tokens and keys too
+    #[arg(long)]
+    pub show_secrets: bool,
+    /// server or agent with flags, as if started from this shell [default: the systemd service, or else the running process]
+    #[arg(trailing_var_arg = true, value_name = "COMMAND")]
+    pub command: Vec<String>,
 }
 
 /// Parses a duration in Go's notation.

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser as _};
 
 use crate::commands::{
-    check_config, cluster, image, installed_programs, keys, loops, reset, snapshot, status, store, token,
+    check_config, cluster, image, installed_programs, keys, loops, reset, settings, snapshot, status, store, token,
 };
 use crate::flags::config_file::Expanded;
 use crate::flags::joining::ServerAction;
@@ -70,6 +70,7 @@ fn run() -> anyhow::Result<()> {
         Command::Crictl(arguments) => installed_programs::crictl(&arguments),
         Command::Ctr(arguments) => installed_programs::ctr(&arguments),
         Command::CheckConfig(options) => check_config::run(&options),
+        Command::Settings(options) => settings::run(options),
         Command::Completion { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "coracle", &mut std::io::stdout());
             Ok(())

@@ -3,20 +3,26 @@
 use std::ffi::OsString;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
+use std::sync::LazyLock;
 
 use anyhow::bail;
 use auth::bootstrap::joining::SERVERS_PATH;
 use clap::{CommandFactory as _, Parser as _};
-use fleet::{ClusterFile, Fleet, Program};
+use fleet::{ClusterFile, Fleet, Program, StoreIds};
 use serde_json::json;
 
 use crate::agent::labels::parse_taint;
-use crate::commands::status;
+use crate::commands::{settings, status};
 use crate::flags::cluster::{ClusterArguments, ClusterCommand};
 use crate::flags::{Cli, Command, config_file, config_keys};
 
+static CLI: LazyLock<clap::Command> = LazyLock::new(Cli::command);
+
 const PROGRAM: Program = Program {
-    check_key: |key| config_keys::unknown(&Cli::command(), key),
+    check_key: |key| config_keys::unknown(&CLI, key),
+    role_reads: |role, key| config_keys::is_read_by(&CLI, role, key),
+    settings: |read, keys| settings::of_machine(read, keys).map_err(|error| format!("{error:#}")),
+    store_ids,
     parse_taint: |text| {
         parse_taint(text).map(|taint| json!(taint)).map_err(|error| error.to_string().replace("--node-taint ", ""))
     },
@@ -28,27 +34,42 @@ pub async fn run(ClusterArguments { file: path, timeout, command }: ClusterArgum
     let is_confirmed = matches!(command, ClusterCommand::Apply { yes: true, .. } | ClusterCommand::Reset { yes: true });
     let (say, confirm) =
         (|line: &str| _ = writeln!(std::io::stdout(), "{line}"), |question: &str| is_confirmed || ask(question));
-    let fleet = || {
-        let file = ClusterFile::read(&path, PROGRAM)?;
-        anyhow::Ok(Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm })
-    };
+    if matches!(command, ClusterCommand::Init) {
+        return init(&path);
+    }
+    let file = ClusterFile::read(&path, PROGRAM)?;
+    let fleet = Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm };
+    let outcome = run_on(&fleet, command, &path).await;
+    fleet.close().await;
+    outcome
+}
+
+async fn run_on(fleet: &Fleet<'_>, command: ClusterCommand, path: &Path) -> anyhow::Result<()> {
     match command {
-        ClusterCommand::Init => init(&path)?,
-        ClusterCommand::Plan => fleet()?.plan().await?,
-        ClusterCommand::Kubeconfig => print!("{}", fleet()?.kubeconfig().await?),
+        ClusterCommand::Init => {}
+        ClusterCommand::Plan => fleet.plan().await?,
+        ClusterCommand::Kubeconfig => print!("{}", fleet.kubeconfig().await?),
         ClusterCommand::Apply { write_kubeconfig, .. } => {
-            let (fleet, target) = (fleet()?, write_kubeconfig.unwrap_or_else(|| path.with_extension("kubeconfig")));
+            let target = write_kubeconfig.unwrap_or_else(|| path.with_extension("kubeconfig"));
             fleet.apply().await?;
             let text = fleet.kubeconfig().await?;
             if std::fs::read_to_string(&target).ok().as_ref() != Some(&text) {
                 pki::write_private(&std::path::absolute(&target)?, text.as_bytes())?;
             }
-            say(&format!("The cluster is ready. Use it with: export KUBECONFIG={}", target.display()));
+            (fleet.say)(&format!("The cluster is ready. Use it with: export KUBECONFIG={}", target.display()));
         }
-        ClusterCommand::Reset { .. } if fleet()?.reset().await? => {}
+        ClusterCommand::Reset { .. } if fleet.reset().await? => {}
         ClusterCommand::Reset { .. } => bail!("nothing was changed: confirm the reset, or give --yes"),
     }
     Ok(())
+}
+
+/// Lets the store read the file `FORMAT` of another machine.
+fn store_ids(text: &str) -> Option<StoreIds> {
+    let folder = tempfile::tempdir().ok()?;
+    std::fs::write(folder.path().join("FORMAT"), text).ok()?;
+    let owner = membership::store_owner(folder.path()).ok()??;
+    Some(StoreIds { member: owner.member, cluster: owner.cluster?, earlier: owner.earlier })
 }
 
 /// The file is private, because settings can have secrets.

@@ -25,7 +25,7 @@ pub enum ClusterCommand {
     Plan,
     /// Install, join, change and upgrade the machines, and write a kubeconfig
     Apply {
-        /// Drain and remove machines that are not in the file without asking
+        /// Do not ask before removing machines that are not in the file, or before setting the outdated data of servers aside
         #[arg(long, short = 'y')]
         yes: bool,
         /// Path of the kubeconfig [default: the file's, ending in .kubeconfig]

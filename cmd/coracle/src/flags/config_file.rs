@@ -13,7 +13,7 @@ use clap::{Arg, Command, CommandFactory as _};
 
 use super::config_flags::Flags;
 pub use super::config_flags::Problems;
-use super::config_sources::{config_path, files, merged};
+use super::config_sources::{Settings, config_path, files, merged};
 use super::config_values::Setting;
 use super::{Cli, config_keys, k3s};
 
@@ -73,8 +73,8 @@ fn plain_switches(cli: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
     ours.into_iter().filter_map(plain).chain(rest).collect()
 }
 
-fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<Expanded> {
-    let (at, command) = named(cli, &arguments);
+fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Expanded> {
+    let (at, _) = named(cli, &arguments);
     let first = arguments.get(1).and_then(|first| first.to_str()).filter(|_| at > 0).unwrap_or_default().to_owned();
     let runs = at == 1 && matches!(first.as_str(), "server" | "agent");
     let (path, explicit) = config_path(&arguments);
@@ -86,9 +86,26 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
     if !runs && !explicit && files.iter().any(|file| is_private(file)) {
         return Ok(Expanded { arguments, notes: Vec::new() });
     }
+    let (expanded, problems) = insert(cli, arguments, &merged(&files)?, runs);
+    if problems.all.is_empty() { Ok(expanded) } else { Err(problems.into()) }
+}
+
+/// The command line of a server or an agent with those settings that have no problem, and the problems of the others.
+pub(super) fn with_usable_settings(
+    cli: &Command,
+    arguments: Vec<OsString>,
+    settings: &Settings,
+) -> (Vec<OsString>, Vec<String>) {
+    let (expanded, problems) = insert(cli, arguments, settings, true);
+    (plain_switches(cli, expanded.arguments), problems.all)
+}
+
+/// `runs`: the command is a server or an agent.
+fn insert(cli: &Command, mut arguments: Vec<OsString>, settings: &Settings, runs: bool) -> (Expanded, Problems) {
+    let (at, command) = named(cli, &arguments);
     let mut flags = Flags::new(command, given_flags(&arguments));
-    let (mut rest, settings) = (arguments.split_off(at + 1), merged(&files)?);
-    for (key, (setting, file)) in &settings {
+    let mut rest = arguments.split_off(at + 1);
+    for (key, (setting, file)) in settings {
         let is_map = (*setting == Setting::Map)
             .then(|| format!("key {key:?}: expected a string, a number, true, false or a list, not a map"));
         if let Some(problem) = config_keys::unknown(cli, key).or(is_map) {
@@ -96,11 +113,12 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
         }
     }
     match runs {
-        true => flags.add_all(&settings, &take_foreign(command, &mut rest)),
-        false => flags.add_places(&settings),
+        true => flags.add_all(settings, &take_foreign(command, &mut rest)),
+        false => flags.add_places(settings),
     }
-    arguments.extend(flags.arguments()?.into_iter().map(OsString::from).chain(rest));
-    Ok(Expanded { arguments, notes: flags.notes() })
+    let (inserted, problems) = flags.arguments();
+    arguments.extend(inserted.into_iter().map(OsString::from).chain(rest));
+    (Expanded { arguments, notes: flags.notes() }, problems)
 }
 
 /// Removes the settings of k3s from a command line.

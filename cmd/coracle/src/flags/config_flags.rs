@@ -111,7 +111,8 @@ impl<'a> Flags<'a> {
     }
 
     /// The values of a list add up; of any other flag, the strongest counts.
-    pub fn arguments(&mut self) -> Result<Vec<String>, Problems> {
+    /// Values with a problem are left out.
+    pub fn arguments(&mut self) -> (Vec<String>, Problems) {
         let mut assigned = std::mem::take(&mut self.assigned);
         assigned.sort_by_key(|(precedence, flag, ..)| (flag.get_long(), *precedence));
         let mut all = Vec::new();
@@ -132,7 +133,7 @@ impl<'a> Flags<'a> {
             }
         }
         let problems = Problems { all: std::mem::take(&mut self.problems.all), ..self.problems };
-        if problems.all.is_empty() { Ok(all) } else { Err(problems) }
+        (all, problems)
     }
 
     pub fn notes(mut self) -> Vec<String> {

@@ -4,6 +4,7 @@ use clap::builder::Resettable::Reset;
 use clap::{Arg, Command};
 
 use super::k3s;
+use super::k3s::table::Rule;
 
 /// The commands whose flags are valid keys.
 const COMMANDS: [&str; 3] = ["server", "agent", "snapshot"];
@@ -23,11 +24,29 @@ pub fn unknown(cli: &Command, key: &str) -> Option<String> {
     })
 }
 
+/// Whether a role, `server` or `agent`, has a use for a key. A key that it refuses counts, so that the refusal is seen.
+pub fn is_read_by(cli: &Command, role: &str, key: &str) -> bool {
+    let flags = || cli.find_subcommand(role).into_iter().flat_map(Command::get_arguments);
+    let has = |name: &str| flags().any(|flag| flag.get_long() == Some(name));
+    match k3s::table::foreign(key).map(|row| row.rule) {
+        // The commands for administrators run on servers, and read further keys.
+        _ if role == "server" => true,
+        None => has(key),
+        Some(Rule::Flag(flag)) => has(flag),
+        Some(Rule::Arguments(component)) => k3s::runs_on_agents(component),
+        Some(Rule::NoMeaning) => false,
+        Some(_) => true,
+    }
+}
+
+/// The flag without its variable, and without its relations to other flags.
+pub(super) fn alone(flag: &Arg) -> Arg {
+    flag.clone().required(false).global(false).env(Reset).requires(Reset).conflicts_with(Reset).group(Reset)
+}
+
 /// The parser's objection to one argument for this flag, whatever the other flags are.
 pub fn objection(flag: &Arg, argument: &str) -> Option<String> {
-    let alone =
-        flag.clone().required(false).global(false).env(Reset).requires(Reset).conflicts_with(Reset).group(Reset);
-    let error = Command::new("coracle").arg(alone).try_get_matches_from(["coracle", argument]).err()?.to_string();
+    let error = Command::new("coracle").arg(alone(flag)).try_get_matches_from(["coracle", argument]).err()?.to_string();
     let lines: Vec<&str> =
         error.trim_start_matches("error: ").lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
     Some(lines.join(" "))
@@ -47,4 +66,25 @@ fn distance(a: &str, b: &str) -> usize {
         }
     }
     row[b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn an_agent_reads_no_key_of_servers() {
+        let cli = crate::flags::Cli::command();
+        for key in
+            ["etcd-s3-secret-key", "agent-token", "cluster-cidr", "etcd-snapshot-dir", "kube-apiserver-arg", "etcd-arg"]
+        {
+            assert!(is_read_by(&cli, "server", key) && !is_read_by(&cli, "agent", key), "{key}");
+        }
+        for key in ["data-dir", "max-pods", "disable", "disable-kube-proxy", "flannel-backend", "kubelet-arg", "debug"]
+        {
+            assert!(is_read_by(&cli, "agent", key), "{key}");
+        }
+    }
 }

@@ -26,6 +26,7 @@ flag for. The other commands read the keys that name folders, files and sockets,
 
 `yes`, `no`, `on` and `off` are booleans, too. [Settings of k3s](from-k3s.md), such as `kubelet-arg`, work as keys and as flags.
 The command line takes precedence over the configuration file, and the file over environment variables.
+[`coracle settings`](#coracle-settings) prints the result.
 ";
 
 /// Returns the page as Markdown.

@@ -11,3 +11,4 @@ mod released;
 mod running;
 mod scheduling;
 mod security;
+mod settings;

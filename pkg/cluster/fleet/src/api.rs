@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use crate::file::Machine;
+use crate::places::Places;
 use crate::ssh::Login;
 use crate::{Error, Program};
 
@@ -63,10 +64,11 @@ struct Tunnelled {
 }
 
 impl Tunnelled {
-    async fn open(login: &Login) -> Result<Self, Error> {
+    async fn open(server: &Machine, program: Program) -> Result<Self, Error> {
+        let (login, places) = (&server.login, Places::of(server, program).await?);
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(|error| login.error(error))?;
         let here = listener.local_addr().map_err(|error| login.error(error))?.to_string();
-        let kubeconfig = readdressed(&login.call("kubeconfig", &[]).await?, &here);
+        let kubeconfig = readdressed(&login.call("cat", &[&places.kubeconfig]).await?, &here);
         let (kubeconfig, there) = kubeconfig.ok_or_else(|| login.error("its kubeconfig names no server"))?;
         let (mut accepting, own) = (JoinSet::new(), login.clone());
         accepting.spawn(async move {
@@ -102,7 +104,7 @@ pub(crate) fn check_kubeconfig(text: &str) -> Result<(), &'static str> {
 /// The API of whichever server answers.
 pub(crate) struct Api<'a> {
     servers: Vec<&'a Machine>,
-    program: Program,
+    pub program: Program,
     tunnels: Mutex<BTreeMap<usize, Tunnelled>>,
     /// The last server that answered.
     current: Mutex<Option<(&'a Machine, Client)>>,
@@ -119,7 +121,7 @@ impl<'a> Api<'a> {
         for (at, server) in self.servers.iter().enumerate() {
             let opened = match tunnels.remove(&at) {
                 Some(tunnel) => Ok(tunnel),
-                None => Tunnelled::open(&server.login).await,
+                None => Tunnelled::open(server, self.program).await,
             };
             let Ok(tunnel) = opened.map_err(|error| last = error) else { continue };
             let client = tunnel.client.clone();

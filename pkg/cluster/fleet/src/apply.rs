@@ -1,24 +1,36 @@
 //! Makes the cluster as the file describes it.
 
+use std::time::Duration;
+
 use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 use serde_json::{Map, Value, json};
 
-use crate::api::Api;
+use crate::api::{Api, Status};
 use crate::facts::{CHANGING, JOINING};
 use crate::file::config_text;
-use crate::plan::{Action, Step};
+use crate::fleet::{Survey, api_address};
+use crate::health::CHECKS_AT_ONCE;
+use crate::places::Places;
+use crate::plan::{Action, Health, Step};
 use crate::{Error, Fleet};
 
+/// How long an agent may take to find servers that have just started.
+const RECONNECT_LIMIT: Duration = Duration::from_secs(30);
+
 impl Fleet<'_> {
-    /// Changes nothing unless all machines pass their checks, and stops at the first machine that fails afterwards.
+    /// Changes nothing unless all machines pass their checks, and stops at the first machine that fails afterwards. Succeeds only
+    /// if the cluster sees every server and node working.
     pub async fn apply(&self) -> Result<(), Error> {
-        let _locks = self.lock().await?;
-        let steps = self.steps().await?;
-        steps.iter().for_each(|step| self.tell(step.machine, step));
-        let run = Run { fleet: self, api: self.api(&steps), steps: &steps };
-        let is_reachable = run.check().await?;
-        let outcome = run.change_all(is_reachable).await;
-        outcome.map_err(|error| Error::Stopped(Box::new(error)))
+        let work = async {
+            let Survey { steps, api, status } = self.survey().await?;
+            let run = Run { fleet: self, api, steps: &steps };
+            run.check(status.as_ref()).await?;
+            let outcome = run.change_all(matches!(status, Some(Ok(_)))).await;
+            outcome.map_err(|error| Error::Stopped(Box::new(error)))?;
+            run.check_ready().await
+        };
+        self.lock().await?.guard(work).await
     }
 }
 
@@ -38,13 +50,12 @@ impl<'a> Run<'a> {
         self.steps.iter().filter(move |step| step.is(action, is_server))
     }
 
-    /// Lets each machine check the archive and its settings. Returns whether the cluster answers.
-    async fn check(&self) -> Result<bool, Error> {
+    /// Lets each machine check the archive and its settings, and the user confirm the loss of outdated data.
+    async fn check(&self, status: Option<&Result<Status, Error>>) -> Result<(), Error> {
         let is_running =
             |step: &&Step<'_>| step.machine.is_server && step.facts.is_member() && step.facts.running.is_some();
-        let status = if self.steps.iter().any(|step| is_running(&step)) { Some(self.api.status().await) } else { None };
         let mut problems = Vec::new();
-        match &status {
+        match status {
             Some(Ok(status)) => {
                 let foreign =
                     self.steps.iter().filter(is_running).filter(|step| status.server(&step.facts.name).is_none());
@@ -59,10 +70,30 @@ impl<'a> Run<'a> {
         let changing = || self.steps.iter().filter(|step| step.action != Action::Nothing);
         let checked = join_all(changing().map(|step| self.fleet.in_time(step.machine, self.check_one(step)))).await;
         problems.extend(checked.into_iter().filter_map(Result::err).map(|error| error.to_string()));
+        if problems.is_empty() {
+            problems.extend(self.confirm_rejoins().await);
+        }
         if !problems.is_empty() {
             join_all(changing().map(|step| step.machine.login.call("unstage", &[]))).await;
         }
-        Error::unless_empty(problems).map(|()| matches!(status, Some(Ok(_))))
+        Error::unless_empty(problems)
+    }
+
+    /// Returns the problem if the user does not agree.
+    async fn confirm_rejoins(&self) -> Option<String> {
+        let servers = |is_outdated: bool| {
+            let with_data = self.steps.iter().filter(|step| step.facts.store.is_some());
+            let chosen = with_data.filter(|step| (step.action == Action::Rejoin) == is_outdated);
+            chosen.map(|step| step.machine.address()).collect::<Vec<_>>().join(", ")
+        };
+        let outdated = Some(servers(true)).filter(|outdated| !outdated.is_empty())?;
+        let question = format!(
+            "The cluster goes on with the data of {}, and loses changes that only {outdated} had. Set their data aside and let \
+             them join anew?",
+            servers(false)
+        );
+        let is_confirmed = self.fleet.is_confirmed(&question).await;
+        (!is_confirmed).then(|| format!("{outdated} must join anew; confirm that, or give --yes"))
     }
 
     async fn check_one(&self, Step { machine, facts, installs, .. }: &Step<'_>) -> Result<(), Error> {
@@ -80,16 +111,22 @@ impl<'a> Run<'a> {
     async fn change_all(&self, is_reachable: bool) -> Result<(), Error> {
         if is_reachable && self.steps.iter().any(|step| matches!(step.action, Action::Start | Action::Restart)) {
             let server = self.api.server().await?;
-            let name = self.fleet.in_time(server, server.login.call("snapshot", &[])).await?;
+            let Places { kubeconfig, data_dir, .. } = Places::of(server, self.fleet.program).await?;
+            let name = self.fleet.in_time(server, server.login.call("snapshot", &[&kubeconfig, &data_dir])).await?;
             self.fleet.tell(server, format!("saved the snapshot {}", name.trim()));
+        }
+        // systemd starts them again and again, and together they could revive the old cluster.
+        for Step { machine, .. } in self.with(Action::Rejoin, true) {
+            self.fleet.in_time(machine, machine.login.call("stop", &[])).await?;
         }
         // These serve nobody, and may need each other for a majority.
         all(self.with(Action::Found, true).chain(self.with(Action::Start, true)).map(|step| self.change(step))).await?;
         self.restart_servers().await?;
-        for step in self.with(Action::Join, true) {
+        for step in self.with(Action::Rejoin, true).chain(self.with(Action::Join, true)) {
             self.change(step).await?;
         }
-        for step in self.with(Action::Start, false).chain(self.with(Action::Restart, false)) {
+        let failing = self.failing_agents().await;
+        for step in self.with(Action::Start, false).chain(failing).chain(self.with(Action::Restart, false)) {
             self.change(step).await?;
         }
         all(self.with(Action::Join, false).map(|step| self.change(step))).await?;
@@ -103,6 +140,45 @@ impl<'a> Run<'a> {
             self.remove(&name, status.server(&name).is_some()).await?;
         }
         Ok(())
+    }
+
+    /// The agents that need no change, but do not work.
+    async fn failing_agents(&self) -> Vec<&'a Step<'a>> {
+        let is_failing = async |step: &Step<'_>| match step.health {
+            Health::Working => false,
+            Health::Failing(_) => self.check_working(step).await.is_err(),
+            Health::Unchecked => {
+                self.fleet.within(RECONNECT_LIMIT, async || self.check_working(step).await).await.is_err()
+            }
+        };
+        let checks =
+            stream::iter(self.with(Action::Nothing, false)).map(async |step| is_failing(step).await.then_some(step));
+        checks.buffered(CHECKS_AT_ONCE).filter_map(std::future::ready).collect().await
+    }
+
+    /// Waits until the cluster sees all its machines working, and names the others.
+    async fn check_ready(&self) -> Result<(), Error> {
+        let ready = self.fleet.until(async || {
+            let status = self.api.status().await?;
+            let check = async |step: &Step<'_>| {
+                let error = self.api.check_machine(step, &status).await.err()?;
+                Some(step.machine.login.error(error).to_string())
+            };
+            let checks = stream::iter(self.steps).map(check).buffered(CHECKS_AT_ONCE);
+            Error::unless_ready(checks.filter_map(std::future::ready).collect().await).map(|()| status)
+        });
+        let status = ready.await?;
+        let mut failing = Vec::new();
+        for name in self.fleet.strangers(&self.api, &status, self.steps).await? {
+            let is_ready = match status.server(&name) {
+                Some(server) if !server.ready || !self.api.has_node(&name).await? => server.ready,
+                _ => self.api.check_node(&name).await.is_ok(),
+            };
+            failing.extend(
+                (!is_ready).then(|| format!("{name}, which is not in the file, does not work; repair or remove it")),
+            );
+        }
+        Error::unless_ready(failing)
     }
 
     /// One at a time: an interrupted one first, and the leader last.
@@ -126,36 +202,50 @@ impl<'a> Run<'a> {
 
     /// Installs or restarts one machine, and waits until it works.
     async fn change(&self, step: &Step<'_>) -> Result<(), Error> {
-        let Step { machine, facts, action, installs } = step;
+        let Step { machine, facts, action, installs, .. } = step;
         let (begun, login) = (std::time::Instant::now(), &machine.login);
-        self.fleet.tell(machine, if facts.role.is_empty() { "installing" } else { "restarting" });
-        let mut first = if *action == Action::Join {
-            self.fleet.until(async || self.join_settings(step).await).await?
-        } else {
-            Map::new()
-        };
+        let joins = matches!(action, Action::Join | Action::Rejoin);
+        let mut first = Map::new();
+        if joins || self.may_be_locked_out(step).await? {
+            first = self.fleet.until(async || self.join_settings(step).await).await?;
+        }
+        if *action == Action::Rejoin {
+            let aside = self.fleet.in_time(machine, login.call("set_aside", &[&facts.data_dir])).await?;
+            self.fleet.tell(machine, format!("moved its data to {}", aside.trim()));
+        }
+        let doing = if first.is_empty() || joins { "restarting" } else { "restarting with a new token" };
+        self.fleet.tell(machine, if facts.role.is_empty() { "installing" } else { doing });
         // No pod must arrive before the taints do.
-        if matches!(action, Action::Found | Action::Join) && !machine.taints.is_empty() {
+        if (joins || *action == Action::Found) && !machine.taints.is_empty() {
             first.insert("node-taint".to_owned(), machine.taints.iter().map(|(text, _)| json!(text)).collect());
         }
-        let mark = if *action == Action::Join { JOINING } else { CHANGING };
+        let mark = if joins { JOINING } else { CHANGING };
         let arguments =
             [machine.role(), mark, &machine.settings_text(), &config_text(&first), if *installs { "yes" } else { "" }];
-        self.fleet.in_time(machine, login.call("change", &arguments)).await?;
-        let returned = self.fleet.until(async || self.check_returned(step).await).await;
-        returned.map_err(|error| login.error(format!("it did not become ready: {error}")))?;
+        let unready = |error| match error {
+            Error::Machine { address, why } if address == login.address => {
+                login.error(format!("{} did not become ready: {why}", facts.name))
+            }
+            error => login.error(format!("{} did not become ready: {error}", facts.name)),
+        };
+        self.fleet.in_time(machine, login.call("change", &arguments)).await.map_err(unready)?;
+        self.fleet.until(async || self.check_working(step).await).await.map_err(unready)?;
         self.fleet.in_time(machine, login.call("finish", &[])).await?;
         self.fleet.tell(machine, format!("ready after {:.1} s", begun.elapsed().as_secs_f32()));
         Ok(())
     }
 
-    async fn check_returned(&self, Step { machine, facts, .. }: &Step<'_>) -> Result<(), Error> {
-        let status = self.api.status().await?;
-        let own = status.server(&facts.name);
-        if machine.is_server && !own.is_some_and(|own| own.ready) {
-            return Err(Error::Api(format!("{} {}", facts.name, own.map_or("is no member", |own| &own.state))));
+    async fn check_working(&self, step: &Step<'_>) -> Result<(), Error> {
+        self.api.check_machine(step, &self.api.status().await?).await
+    }
+
+    /// An agent that does not work may lack a valid certificate; one that has it ignores a token. An agent without a Node may
+    /// belong to another cluster, and a token of this one would keep it from starting.
+    async fn may_be_locked_out(&self, step: &Step<'_>) -> Result<bool, Error> {
+        if step.machine.is_server || step.health == Health::Working {
+            return Ok(false);
         }
-        if machine.runs_node() { self.api.check_node(&facts.name).await } else { Ok(()) }
+        self.fleet.until(async || self.api.status().await.and(self.api.has_node(&step.facts.name).await)).await
     }
 
     /// An agent gets a token that expires, and that lets in no server.
@@ -165,23 +255,24 @@ impl<'a> Run<'a> {
             let is_ready = status.server(&other.facts.name).is_some_and(|server| server.ready);
             other.machine.serves_api() && is_ready && other.facts.name != step.facts.name
         };
-        let door = self.steps.iter().find(is_door).ok_or(Error::NoServer)?;
-        let token = match step.machine.is_server {
-            true => door.machine.login.call("server_token", &[]).await?,
-            false => {
-                door.machine
-                    .login
-                    .call("admin", &["token", "create", "--ttl=1h", "--description=coracle cluster apply"])
-                    .await?
-            }
+        let door = self.steps.iter().find(is_door).ok_or(Error::NoServer)?.machine;
+        let places = Places::of(door, self.fleet.program).await?;
+        let function = if step.machine.is_server { "server_token" } else { "agent_token" };
+        let token = door.login.call(function, &[&places.kubeconfig, &places.data_dir]).await?;
+        let url = format!("https://{}", api_address(door, &places, &status)?);
+        // The machine's own settings may have `cluster-init` and `token-file`, which do not go with `server` and `token`.
+        let token = match step.facts.places.token_file.is_empty() {
+            true => ("token", json!(token.trim())),
+            false => ("token-file", json!(step.machine.login.call("put_token", &[token.trim()]).await?)),
         };
-        let url = format!("https://{}", self.fleet.api_address(door.machine, &door.facts, &status).await?);
-        Ok([("server".to_owned(), json!(url)), ("token".to_owned(), json!(token.trim()))].into_iter().collect())
+        let settings = [("server", json!(url)), token, ("cluster-init", Value::Null)];
+        Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
     }
 
     async fn remove(&self, name: &str, is_server: bool) -> Result<(), Error> {
-        let Fleet { say, confirm, program, .. } = self.fleet;
-        if !confirm(&format!("{name} is not in the file. Evict its pods and remove it from the cluster?")) {
+        let Fleet { say, program, .. } = self.fleet;
+        let question = format!("{name} is not in the file. Evict its pods and remove it from the cluster?");
+        if !self.fleet.is_confirmed(&question).await {
             say(&format!("{name} is not in the file, but stays in the cluster; confirm its removal, or give --yes"));
             return Ok(());
         }

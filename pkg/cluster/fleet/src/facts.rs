@@ -4,12 +4,34 @@ use std::collections::BTreeMap;
 
 use component_base::clock::{Clock as _, SystemClock};
 
-use crate::Error;
 use crate::file::Machine;
+use crate::places::Places;
+use crate::{Error, Program};
 
 /// The contents of the file that marks a change in progress.
 pub(crate) const JOINING: &str = "joining";
 pub(crate) const CHANGING: &str = "changing";
+
+/// The IDs in a server's store.
+#[derive(Clone, Debug, Default)]
+pub struct StoreIds {
+    pub member: u64,
+    pub cluster: u64,
+    /// The cluster's IDs before restores and resets. A server that joined with version 0.2.0 knows none.
+    pub earlier: Vec<u64>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Store {
+    /// `None` if they cannot be read; the server's start then says why.
+    pub ids: Option<StoreIds>,
+    /// The cluster of the data that this machine has set aside.
+    pub replaced: Option<u64>,
+    /// The digest of the servers' authority.
+    pub authority: String,
+    /// It is restored, and has not run since.
+    pub is_new_restore: bool,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
@@ -20,10 +42,16 @@ pub(crate) struct Facts {
     pub is_package: bool,
     /// The flags of its service, which override settings.
     pub flags: Vec<String>,
+    pub places: Places,
     /// The digests of the program on disk, and of the one that is ready.
     pub installed: String,
     pub running: Option<String>,
-    pub has_store: bool,
+    /// The folder that has its data, or will get it.
+    pub data_dir: String,
+    /// The store of a server, unless its join is unfinished.
+    pub store: Option<Store>,
+    /// It has joined a cluster as an agent.
+    pub has_joined: bool,
     /// The mark of an unfinished change.
     pub pending: Option<String>,
     /// The settings that an earlier run wrote.
@@ -33,28 +61,44 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    pub async fn of(machine: &Machine) -> Result<Self, Error> {
-        let text = machine.login.call("facts", &[machine.setting("data-dir").unwrap_or_default()]).await?;
+    pub async fn of(machine: &Machine, program: Program) -> Result<Self, Error> {
+        let places = Places::of(machine, program).await?;
+        let wanted = machine.setting("data-dir").unwrap_or(&places.data_dir);
+        let text = machine.login.call("facts", &[&places.data_dir, wanted]).await?;
         let (lines, settings) = text.split_once("settings:\n").unwrap_or((&text, ""));
         let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect();
         let find = |key: &str| values.get(key).map(|value| (*value).to_owned());
         let get = |key: &str| find(key).unwrap_or_default();
+        let store = find("store").map(|marker| Store {
+            ids: (program.store_ids)(&marker),
+            replaced: (program.store_ids)(&get("replaced")).map(|ids| ids.cluster),
+            authority: get("authority"),
+            is_new_restore: values.contains_key("restored"),
+        });
         Ok(Self {
             role: get("role"),
-            name: machine.setting("node-name").map_or_else(|| get("name"), str::to_owned).to_lowercase(),
+            name: machine.setting("node-name").unwrap_or(&places.node_name).to_lowercase(),
             is_package: values.contains_key("package"),
             flags: get("flags").split_whitespace().map(str::to_owned).collect(),
+            places,
             installed: get("installed"),
             running: find("running"),
-            has_store: values.contains_key("store"),
+            data_dir: get("data"),
+            store,
+            has_joined: values.contains_key("joined"),
             pending: find("pending"),
             settings: settings.to_owned(),
             clock: get("time").parse::<i64>().map_or(0, |time| time - SystemClock.wall().as_secs().cast_signed()),
         })
     }
 
-    /// Whether it belongs to a cluster, or has a restored one.
+    pub fn is_joining(&self) -> bool {
+        self.pending.as_deref() == Some(JOINING)
+    }
+
+    /// Whether it belongs to a cluster, or has a restored one. A service without data does not: it would begin a new cluster.
     pub fn is_member(&self) -> bool {
-        (!self.role.is_empty() || self.has_store) && self.pending.as_deref() != Some(JOINING)
+        let is_joined_agent = self.role == "agent" && self.has_joined;
+        self.store.is_some() || ((is_joined_agent || self.running.is_some()) && !self.is_joining())
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Machine {
     pub taints: Vec<(String, Value)>,
     /// Texts and lists of texts.
     pub settings: Map<String, Value>,
+    /// The keys among its own settings that its role has no flag for.
+    pub unused_keys: Vec<String>,
 }
 
 impl Machine {
@@ -173,8 +175,13 @@ impl Reader<'_> {
         if !machine.is_server && value["role"] != "agent" {
             self.refuse(at, "role must be server or agent");
         }
-        machine.settings.extend(self.settings(&format!("{at}.settings"), &value["settings"]));
-        machine.settings.retain(|_, value| !value.is_null());
+        let own = self.settings(&format!("{at}.settings"), &value["settings"]);
+        let (role, role_reads) = (machine.role(), self.program.role_reads);
+        let unused = own.iter().filter(|(key, value)| !value.is_null() && !role_reads(role, key));
+        machine.unused_keys = unused.map(|(key, _)| key.clone()).collect();
+        machine.settings.extend(own);
+        // The settings of servers have secrets that an agent must not get.
+        machine.settings.retain(|key, value| !value.is_null() && role_reads(role, key));
         let labels = format!("{at}.labels");
         for (key, value) in self.map(&labels, &value["labels"]) {
             let value = self.text(&labels, &value).unwrap_or_default();
@@ -210,7 +217,7 @@ impl Reader<'_> {
             user: user.or(shared.user),
             port: port.and_then(Result::ok).or(shared.port),
             config: self.text(at, &value["config"]).map(|file| self.folder.join(file)).or(shared.config),
-            address: shared.address,
+            ..Login::default()
         }
     }
 
@@ -260,6 +267,9 @@ mod tests {
     fn parse(text: &str) -> Result<ClusterFile, Error> {
         let program = Program {
             check_key: |key| (key == "tls-sam").then(|| "unknown key".to_owned()),
+            role_reads: |role, key| role == "server" || !key.starts_with("etcd-"),
+            settings: |_, _| Err(String::new()),
+            store_ids: |_| None,
             parse_taint: |text| Ok(text.into()),
             status: |_| Box::pin(async { None }),
             servers_path: "",
@@ -280,6 +290,17 @@ mod tests {
         let expected = "node-label: [\"a=1.10\"]\ntls-san: [\"x\",\"api.test\"]\nwrite-kubeconfig-mode: \"0644\"\n";
         assert_eq!((file.machines[0].settings_text().as_str(), file.archive.to_str()), (expected, Some("in/a.tgz")));
         assert_eq!(parse(TEMPLATE).unwrap().machines.len(), 4);
+    }
+
+    #[test]
+    fn an_agent_gets_no_setting_of_servers() {
+        let text = "archive: a\nsettings: {etcd-s3-secret-key: SECRET, max-pods: 9}\nmachines:\n\
+                    - {address: a, role: server}\n- {address: b, role: agent, settings: {etcd-s3: true}}";
+        let machines = parse(text).unwrap().machines;
+        assert_eq!(machines[0].settings_text(), "etcd-s3-secret-key: \"SECRET\"\nmax-pods: \"9\"\n");
+        assert_eq!(machines[1].settings_text(), "max-pods: \"9\"\n");
+        assert_eq!(machines[1].unused_keys, ["etcd-s3"]);
+        assert!(!std::sync::Arc::ptr_eq(&machines[0].login.connection, &machines[1].login.connection));
     }
 
     #[test]

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::process::Child;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{Api, Status, check_kubeconfig, readdressed};
 use crate::facts::Facts;
 use crate::file::{Machine, host_and_port};
-use crate::plan::{self, Action, Step};
+use crate::lock::Locks;
+use crate::places::Places;
+use crate::plan::{self, Action, Health, Step};
 use crate::{ClusterFile, Error, Program, release};
 
-/// The pause between two looks at a machine that is returning.
-const PAUSE: Duration = Duration::from_millis(300);
+/// The pause between two looks at a machine that is returning. It grows by half each time.
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 pub struct Fleet<'a> {
     pub file: ClusterFile,
@@ -26,7 +28,27 @@ pub struct Fleet<'a> {
     pub confirm: &'a dyn Fn(&str) -> bool,
 }
 
+/// The machines, and the cluster's view of them.
+pub(crate) struct Survey<'a> {
+    pub steps: Vec<Step<'a>>,
+    pub api: Api<'a>,
+    /// `None` if no server runs.
+    pub status: Option<Result<Status, Error>>,
+}
+
 impl Fleet<'_> {
+    /// Closes the connections to the machines.
+    pub async fn close(&self) {
+        join_all(self.file.machines.iter().map(|machine| machine.login.connection.close())).await;
+    }
+
+    pub(crate) async fn is_confirmed(&self, question: &str) -> bool {
+        let is_confirmed = (self.confirm)(question);
+        // The lock may have been lost while the question was open.
+        tokio::task::yield_now().await;
+        is_confirmed
+    }
+
     pub(crate) fn tell(&self, machine: &Machine, what: impl std::fmt::Display) {
         let width = self.file.machines.iter().map(|machine| machine.address().len()).max().unwrap_or(0);
         (self.say)(&format!("{:<width$}  {what}", machine.address()));
@@ -47,20 +69,34 @@ impl Fleet<'_> {
 
     /// Tries until it works. Returns the last error if the patience ends first.
     pub(crate) async fn until<T>(&self, attempt: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
-        let (deadline, mut last) = (Instant::now() + self.patience, Error::NoServer);
+        self.within(self.patience, attempt).await
+    }
+
+    /// The same with a shorter limit.
+    pub(crate) async fn within<T>(
+        &self,
+        limit: Duration,
+        attempt: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let deadline = Instant::now() + limit.min(self.patience);
+        let mut last = Error::NoServer;
+        let mut pause = FIRST_PAUSE;
         while let Ok(outcome) = timeout_at(deadline, attempt()).await {
             match outcome {
                 Ok(value) => return Ok(value),
                 Err(error) => last = error,
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pause).await;
+            pause = (pause * 3 / 2).min(LONGEST_PAUSE);
         }
         Err(last)
     }
 
     /// Returns the facts of the machines that answer, and the problems of the others.
     async fn inspect(&self) -> (Vec<(&Machine, Facts)>, Vec<String>) {
-        let all = join_all(self.file.machines.iter().map(|machine| self.in_time(machine, Facts::of(machine)))).await;
+        let all =
+            join_all(self.file.machines.iter().map(|machine| self.in_time(machine, Facts::of(machine, self.program))))
+                .await;
         let (mut found, mut problems) = (Vec::new(), Vec::new());
         for (machine, outcome) in self.file.machines.iter().zip(all) {
             match outcome {
@@ -72,7 +108,7 @@ impl Fleet<'_> {
     }
 
     /// Checks every machine, and returns a step for each.
-    pub(crate) async fn steps(&self) -> Result<Vec<Step<'_>>, Error> {
+    async fn steps(&self) -> Result<Vec<Step<'_>>, Error> {
         let archive = self.file.archive.clone();
         let (digest, (found, mut problems)) =
             tokio::join!(tokio::task::spawn_blocking(move || release::program_digest(&archive)), self.inspect());
@@ -83,15 +119,34 @@ impl Fleet<'_> {
         plan::steps(found, &digest).map_err(Error::Problems)
     }
 
+    /// Finds the steps, asks the cluster about the machines, and prints the result.
+    pub(crate) async fn survey(&self) -> Result<Survey<'_>, Error> {
+        let mut steps = self.steps().await?;
+        let api = self.api(&steps);
+        let is_serving =
+            |step: &Step<'_>| step.machine.is_server && matches!(step.action, Action::Nothing | Action::Restart);
+        let status = if steps.iter().any(is_serving) { Some(api.status().await) } else { None };
+        if let Some(Ok(status)) = &status {
+            api.review(&mut steps, status).await?;
+        }
+        for step in &steps {
+            self.tell(step.machine, step);
+            for key in &step.machine.unused_keys {
+                self.tell(step.machine, format!("does not get {key}: the {} has no such flag", step.machine.role()));
+            }
+        }
+        Ok(Survey { steps, api, status })
+    }
+
     /// Locks all servers, in the same order in every run. The first lock decides between two runs.
-    pub(crate) async fn lock(&self) -> Result<Vec<Child>, Error> {
+    pub(crate) async fn lock(&self) -> Result<Locks, Error> {
         let mut servers: Vec<&Machine> = self.file.machines.iter().filter(|machine| machine.is_server).collect();
         servers.sort_by_key(|server| server.login.place());
-        let mut locks = Vec::new();
+        let mut locks = Locks::default();
         for server in servers {
-            match self.in_time(server, server.login.lock()).await {
-                Ok(lock) => locks.push(lock),
-                Err(error @ Error::Locked(_)) => return Err(error),
+            match self.in_time(server, locks.take(&server.login)).await {
+                Ok(()) => {}
+                Err(error @ Error::Locked { .. }) => return Err(error),
                 // Other machines may have problems too.
                 Err(error) => return Err(self.steps().await.err().unwrap_or(error)),
             }
@@ -99,9 +154,10 @@ impl Fleet<'_> {
         Ok(locks)
     }
 
-    /// Members come first, because only they can answer at the start.
-    pub(crate) fn api<'s>(&self, steps: &[Step<'s>]) -> Api<'s> {
-        let mut servers: Vec<&Step<'s>> = steps.iter().filter(|step| step.machine.is_server).collect();
+    /// Members come first, because only they can answer at the start. An outdated server must never speak for the cluster.
+    fn api<'s>(&self, steps: &[Step<'s>]) -> Api<'s> {
+        let mut servers: Vec<&Step<'s>> =
+            steps.iter().filter(|step| step.machine.is_server && step.action != Action::Rejoin).collect();
         servers.sort_by_key(|step| {
             (step.action == Action::Join, step.facts.running.is_none(), !step.machine.serves_api())
         });
@@ -123,15 +179,10 @@ impl Fleet<'_> {
         Ok(names)
     }
 
-    /// Says what `apply` would do.
+    /// Says what `apply` would do. Fails if a server does not work, and no step would change that.
     pub async fn plan(&self) -> Result<(), Error> {
-        let steps = self.steps().await?;
-        steps.iter().for_each(|step| self.tell(step.machine, step));
-        if !steps.iter().any(|step| step.machine.is_server && step.facts.running.is_some()) {
-            return Ok(());
-        }
-        let api = self.api(&steps);
-        let status = api.status().await?;
+        let Survey { steps, api, status } = self.survey().await?;
+        let Some(status) = status.transpose()? else { return Ok(()) };
         for step in steps.iter().filter(|step| step.facts.is_member() && step.machine.runs_node()) {
             if api.mark(&step.facts.name, step.machine, false).await? {
                 self.tell(step.machine, "change labels and taints");
@@ -140,7 +191,12 @@ impl Fleet<'_> {
         for name in self.strangers(&api, &status, &steps).await? {
             (self.say)(&format!("{name} is not in the file: drain and remove it, after a confirmation"));
         }
-        Ok(())
+        let failing =
+            steps.iter().filter(|step| step.is(Action::Nothing, true)).filter_map(|step| match &step.health {
+                Health::Failing(why) => Some(step.machine.login.error(why).to_string()),
+                _ => None,
+            });
+        Error::unless_ready(failing.collect())
     }
 
     /// The administrator's kubeconfig, with an address for other machines.
@@ -148,39 +204,46 @@ impl Fleet<'_> {
         let api = Api::new(self.file.machines.iter().filter(|machine| machine.serves_api()), self.program);
         let status = api.status().await?;
         let server = api.server().await?;
-        let own = self.api_address(server, &Facts::of(server).await?, &status).await?;
+        let places = Places::of(server, self.program).await?;
+        let own = api_address(server, &places, &status)?;
         let shared = self.file.api_address.as_deref().or(server.setting("vip")).map(host_and_port);
         let (host, port) = shared.unwrap_or((host_and_port(&own).0, None));
         let address = joined(host, port.or(host_and_port(&own).1).unwrap_or_default());
-        let text = server.login.call("kubeconfig", &[]).await?;
+        let text = server.login.call("cat", &[&places.kubeconfig]).await?;
         let (text, _) =
             readdressed(&text, &address).ok_or_else(|| server.login.error("its kubeconfig names no server"))?;
         check_kubeconfig(&text).map_err(|why| server.login.error(why))?;
         Ok(text)
     }
 
-    /// `HOST:PORT` at which other machines reach a server's API. It may differ from its address for SSH.
-    pub(crate) async fn api_address(&self, server: &Machine, facts: &Facts, status: &Status) -> Result<String, Error> {
-        let member = status.server(&facts.name).ok_or_else(|| server.login.error("it is no member of the cluster"))?;
-        Ok(joined(host_and_port(&member.address).0, server.login.call("api_port", &[]).await?.trim()))
-    }
-
     /// Removes Coracle and its data from all machines, after a confirmation. Returns false without one.
     pub async fn reset(&self) -> Result<bool, Error> {
-        Error::unless_empty(self.inspect().await.1)?;
-        let _locks = self.lock().await?;
+        let (found, problems) = self.inspect().await;
+        Error::unless_empty(problems)?;
         let all: Vec<&str> = self.file.machines.iter().map(Machine::address).collect();
-        if !(self.confirm)(&format!(
-            "Delete the cluster with all its objects, volumes and local snapshots from {}?",
-            all.join(", ")
-        )) {
-            return Ok(false);
-        }
-        let uninstall = async |machine: &Machine| {
-            self.in_time(machine, machine.login.call("uninstall", &[])).await.map(|_| self.tell(machine, "uninstalled"))
+        let question =
+            format!("Delete the cluster with all its objects, volumes and local snapshots from {}?", all.join(", "));
+        let uninstall = async |(machine, facts): &(&Machine, Facts)| {
+            let folders = [facts.data_dir.as_str(), &facts.places.run_dir];
+            self.in_time(machine, machine.login.call("uninstall", &folders))
+                .await
+                .map(|_| self.tell(machine, "uninstalled"))
         };
-        join_all(self.file.machines.iter().map(uninstall)).await.into_iter().collect::<Result<(), _>>().map(|()| true)
+        let work = async {
+            if !self.is_confirmed(&question).await {
+                return Ok(false);
+            }
+            join_all(found.iter().map(uninstall)).await.into_iter().collect::<Result<(), _>>().map(|()| true)
+        };
+        self.lock().await?.guard(work).await
     }
+}
+
+/// `HOST:PORT` at which other machines reach a server's API. It may differ from its address for SSH.
+pub(crate) fn api_address(server: &Machine, places: &Places, status: &Status) -> Result<String, Error> {
+    let member =
+        status.server(&places.node_name).ok_or_else(|| server.login.error("it is no member of the cluster"))?;
+    Ok(joined(host_and_port(&member.address).0, &places.api_port))
 }
 
 fn joined(host: &str, port: &str) -> String {

@@ -8,24 +8,40 @@
 
 mod api;
 mod apply;
+mod connection;
 mod error;
 mod facts;
 mod file;
 mod fleet;
+mod health;
+mod lineage;
+mod lock;
 mod nodes;
+mod places;
 mod plan;
 mod release;
 mod ssh;
 
 pub use error::Error;
+pub use facts::StoreIds;
 pub use file::{ClusterFile, TEMPLATE};
 pub use fleet::Fleet;
+pub use places::ReadFiles;
+
+/// Values by key.
+pub type Settings = std::collections::BTreeMap<String, String>;
 
 /// What this crate needs to know of the program.
 #[derive(Clone, Copy)]
 pub struct Program {
     /// Says what is wrong with the key of a setting.
     pub check_key: fn(&str) -> Option<String>,
+    /// Whether a role, `server` or `agent`, has a use for a key.
+    pub role_reads: fn(&str, &str) -> bool,
+    /// What `coracle settings` would report for these keys on the machine with these files.
+    pub settings: fn(ReadFiles<'_>, &[&str]) -> Result<Settings, String>,
+    /// Reads the text of a store's file `FORMAT`.
+    pub store_ids: fn(&str) -> Option<StoreIds>,
     /// Turns `KEY=VALUE:EFFECT` into a Node's taint.
     pub parse_taint: fn(&str) -> Result<serde_json::Value, String>,
     /// The output of `coracle status -o json`, if the server answers.

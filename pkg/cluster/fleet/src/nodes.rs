@@ -58,10 +58,17 @@ impl Api<'_> {
 
     /// The status may be older than the node's process, so that has to answer too.
     pub async fn check_node(&self, name: &str) -> Result<(), Error> {
-        if !is_ready(&self.get(&format!("{NODES}/{name}")).await?) {
-            return Err(Error::Api(format!("the node {name} is not Ready")));
+        let node = self.get(&format!("{NODES}/{name}")).await?;
+        let unready = |state: &str| Error::Unready(format!("the node {name} {state}"));
+        if !is_ready(&node) {
+            return Err(unready(if node.is_null() { "is not registered" } else { "is NotReady" }));
         }
-        self.send("GET", &format!("{NODES}/{name}/proxy/pods"), &Value::Null, &[]).await.map(drop)
+        let answer = self.send("GET", &format!("{NODES}/{name}/proxy/pods"), &Value::Null, &[]).await;
+        answer.map(drop).map_err(|error| unready(&format!("does not answer ({error})")))
+    }
+
+    pub async fn has_node(&self, name: &str) -> Result<bool, Error> {
+        Ok(!self.get(&format!("{NODES}/{name}")).await?.is_null())
     }
 
     /// Returns whether the node's labels or taints differ from the file's, and sets them if it `writes`.

@@ -1,12 +1,17 @@
 //! Compares the file with the facts of the machines. Pure.
 
 use std::fmt;
+use std::path::Path;
 
-use crate::facts::Facts;
+use crate::facts::{Facts, StoreIds};
 use crate::file::Machine;
+use crate::lineage;
 
 /// A machine keeps these for its whole life.
-const FIXED: [&str; 4] = ["cluster-cidr", "service-cidr", "data-dir", "node-name"];
+const FIXED: [&str; 2] = ["data-dir", "node-name"];
+const FIXED_ON_SERVERS: [&str; 2] = ["cluster-cidr", "service-cidr"];
+/// The file beside which `remote.sh` writes the settings.
+const CONFIG: &str = "/etc/coracle/config.yaml";
 /// Certificates and joins need clocks that agree. The answers of the machines also take some seconds.
 const CLOCKS_APART_MAX: i64 = 60;
 
@@ -19,6 +24,16 @@ pub(crate) enum Action {
     /// It is a member that does not run.
     Start,
     Restart,
+    /// It is a server whose data the cluster no longer accepts. It sets that aside, and joins.
+    Rejoin,
+}
+
+/// The cluster's view of a machine that runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    Unchecked,
+    Working,
+    Failing(String),
 }
 
 pub(crate) struct Step<'a> {
@@ -27,9 +42,14 @@ pub(crate) struct Step<'a> {
     pub action: Action,
     /// It needs the archive.
     pub installs: bool,
+    pub health: Health,
 }
 
 impl Step<'_> {
+    pub fn store_ids(&self) -> Option<&StoreIds> {
+        self.facts.store.as_ref()?.ids.as_ref()
+    }
+
     pub fn is(&self, action: Action, is_server: bool) -> bool {
         (self.action, self.machine.is_server) == (action, is_server)
     }
@@ -50,7 +70,7 @@ impl Step<'_> {
     fn problems(&self, digest: &str) -> Vec<String> {
         let Self { machine, facts, .. } = self;
         let mut problems = Vec::new();
-        let role = if facts.has_store && facts.role.is_empty() { "server" } else { &facts.role };
+        let role = if facts.store.is_some() && facts.role.is_empty() { "server" } else { &facts.role };
         if !role.is_empty() && role != machine.role() {
             problems.push(format!(
                 "it is installed as {role}; take it out of the file and uninstall it to change its role"
@@ -59,14 +79,31 @@ impl Step<'_> {
         if facts.is_package && facts.installed != digest {
             problems.push("it has the Debian package of another build; upgrade it with apt-get".to_owned());
         }
-        for key in self.changed_keys() {
-            if facts.flags.contains(&key) {
+        if facts.places.config != CONFIG && (!machine.settings.is_empty() || !facts.is_member()) {
+            problems
+                .push(format!("its service reads {}, and would ignore settings beside {CONFIG}", facts.places.config));
+        }
+        if self.action == Action::Rejoin && facts.flags.iter().any(|flag| flag == "cluster-init") {
+            problems
+                .push("it has to join anew, but its service has the flag --cluster-init; remove the flag".to_owned());
+        }
+        let changed = self.changed_keys();
+        // A stopped machine may have data, too. It would start without.
+        let leaves_data = match machine.setting("data-dir") {
+            Some(wanted) => Path::new(wanted) != Path::new(&facts.data_dir),
+            None => facts.is_member() && changed.iter().any(|key| key == "data-dir"),
+        };
+        if leaves_data {
+            problems.push(format!("data-dir cannot change on an installed machine; its data is in {}", facts.data_dir));
+        }
+        for key in changed.into_iter().filter(|key| !leaves_data || key != "data-dir") {
+            if facts.flags.contains(&key) && machine.settings.contains_key(&key) {
                 problems.push(format!(
                     "its service has the flag --{key}, which would override the setting; remove the flag"
                 ));
             }
             // A machine that was installed by hand may have the same value in its own file.
-            if FIXED.contains(&key.as_str())
+            if (FIXED.contains(&key.as_str()) || (machine.is_server && FIXED_ON_SERVERS.contains(&key.as_str())))
                 && facts.is_member()
                 && facts.running.is_some()
                 && !facts.settings.is_empty()
@@ -80,19 +117,32 @@ impl Step<'_> {
 
 impl fmt::Display for Step<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let keys = self.changed_keys().join(", ");
+        let (changed, removed): (Vec<_>, Vec<_>) =
+            self.changed_keys().into_iter().partition(|key| self.machine.settings.contains_key(key));
         let changes = [
             self.installs.then(|| "install the archive".to_owned()),
-            (!keys.is_empty()).then(|| format!("change {keys}")),
+            (!changed.is_empty()).then(|| format!("change {}", changed.join(", "))),
+            (!removed.is_empty()).then(|| format!("remove {}", removed.join(", "))),
             self.facts.pending.as_ref().map(|_| "finish an interrupted change".to_owned()),
         ];
         let changes: String = changes.into_iter().flatten().map(|change| format!("{change}, ")).collect();
-        match self.action {
-            Action::Nothing => f.write_str("up to date"),
-            Action::Found => f.write_str("install as the first server"),
-            Action::Join => write!(f, "install and join as {}", self.machine.role()),
-            Action::Start => write!(f, "{changes}start"),
-            Action::Restart => write!(f, "{changes}restart"),
+        match (self.action, &self.health) {
+            (Action::Nothing, Health::Working) => f.write_str("up to date"),
+            (Action::Nothing, Health::Unchecked) => {
+                f.write_str("no change; no server answers, so its state is unknown")
+            }
+            (Action::Nothing | Action::Restart, Health::Failing(why)) if !self.machine.is_server => {
+                write!(f, "{why}: {changes}restart, with a new token in case it is locked out")
+            }
+            (Action::Nothing, Health::Failing(why)) => f.write_str(why),
+            (Action::Restart, Health::Failing(why)) => write!(f, "{why}: {changes}restart"),
+            (Action::Restart, _) => write!(f, "{changes}restart"),
+            (Action::Found, _) => f.write_str("install as the first server"),
+            (Action::Join, _) => write!(f, "install and join as {}", self.machine.role()),
+            (Action::Start, _) => write!(f, "{changes}start"),
+            (Action::Rejoin, _) => {
+                write!(f, "its data is outdated: {changes}set the data aside and join anew, after a confirmation")
+            }
         }
     }
 }
@@ -102,12 +152,20 @@ pub(crate) fn steps<'a>(found: Vec<(&'a Machine, Facts)>, digest: &str) -> Resul
     let mut steps: Vec<Step<'_>> = found.into_iter().map(|(machine, facts)| step(machine, facts, digest)).collect();
     let mut problems = Vec::new();
     if !steps.iter().any(|step| step.machine.is_server && step.facts.is_member()) {
-        if let Some(old) = steps.iter().find(|step| !step.facts.role.is_empty()) {
+        if let Some(old) = steps.iter().find(|step| step.facts.is_member() || step.facts.is_joining()) {
             let why =
                 "no server of the file has its cluster; add one that does, restore a snapshot on one, or uninstall";
             problems.push(format!("{}: Coracle is installed, but {why}", old.machine.address()));
         }
         steps.iter_mut().filter(|step| step.machine.can_found()).take(1).for_each(|step| step.action = Action::Found);
+    }
+    let found: Vec<_> = steps.iter().map(|step| (step.machine, &step.facts)).collect();
+    match lineage::current_cluster(&found) {
+        Ok(current) => {
+            let is_outdated = |step: &&mut Step<'_>| step.store_ids().is_some_and(|ids| Some(ids.cluster) != current);
+            steps.iter_mut().filter(is_outdated).for_each(|step| step.action = Action::Rejoin);
+        }
+        Err(doubt) => problems.push(doubt),
     }
     for (at, step) in steps.iter().enumerate() {
         let mut own = step.problems(digest);
@@ -134,17 +192,29 @@ fn step<'a>(machine: &'a Machine, facts: Facts, digest: &str) -> Step<'a> {
         () if installs || !is_current || facts.pending.is_some() => Action::Restart,
         () => Action::Nothing,
     };
-    Step { machine, facts, action, installs }
+    Step { machine, facts, action, installs, health: Health::Unchecked }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 mod tests {
     use super::*;
-    use crate::facts::{CHANGING, JOINING};
+    use crate::facts::{CHANGING, JOINING, Store};
+    use crate::places::Places;
+
+    fn store(cluster: u64, earlier: &[u64]) -> Option<Store> {
+        Some(Store { ids: Some(StoreIds { member: 1, cluster, earlier: earlier.to_vec() }), ..Store::default() })
+    }
 
     fn running(role: &str) -> Facts {
-        Facts { role: role.to_owned(), installed: "new".into(), running: Some("new".into()), ..Facts::default() }
+        Facts {
+            role: role.to_owned(),
+            installed: "new".into(),
+            running: Some("new".into()),
+            store: store(1, &[]).filter(|_| role == "server"),
+            has_joined: role == "agent",
+            ..Facts::default()
+        }
     }
 
     /// The plan for a server and an agent with the setting `vip`, or its problems.
@@ -152,12 +222,43 @@ mod tests {
         let settings: serde_json::Map<_, _> = vip.map(|vip| ("vip".to_owned(), vip.into())).into_iter().collect();
         let machines =
             [true, false].map(|is_server| Machine { is_server, settings: settings.clone(), ..Machine::default() });
-        let named = machines
-            .iter()
-            .zip(facts)
-            .map(|(machine, facts)| (machine, Facts { name: machine.role().into(), ..facts }));
-        steps(named.collect(), "new")
-            .map_or_else(|problems| problems, |steps| steps.iter().map(Step::to_string).collect())
+        plan_of(&machines, facts, &Health::Working)
+    }
+
+    fn plan_of(machines: &[Machine; 2], facts: [Facts; 2], health: &Health) -> Vec<String> {
+        let places = Places { config: CONFIG.to_owned(), ..Places::default() };
+        let named = machines.iter().zip(facts).zip(["a", "b"]);
+        let named = named
+            .map(|((machine, facts), name)| (machine, Facts { name: name.into(), places: places.clone(), ..facts }));
+        let line = |step| Step { health: health.clone(), ..step }.to_string();
+        steps(named.collect(), "new").map_or_else(|problems| problems, |steps| steps.into_iter().map(line).collect())
+    }
+
+    #[test]
+    fn only_a_machine_that_the_cluster_sees_working_is_up_to_date() {
+        let machines = [true, false].map(|is_server| Machine { is_server, ..Machine::default() });
+        let lines = |health| plan_of(&machines, [running("server"), running("agent")], &health);
+        let expected = ["NotReady", "NotReady: restart, with a new token in case it is locked out"];
+        assert_eq!(lines(Health::Failing("NotReady".into())), expected);
+        assert!(lines(Health::Unchecked).iter().all(|line| line.contains("its state is unknown")));
+    }
+
+    #[test]
+    fn a_server_with_outdated_data_or_none_joins() {
+        let machines = [true; 2].map(|is_server| Machine { is_server, ..Machine::default() });
+        let stopped = |store| Facts { running: None, store, ..running("server") };
+        let lines = |first, second| plan_of(&machines, [stopped(first), stopped(second)], &Health::Unchecked);
+        let expected = ["its data is outdated: set the data aside and join anew, after a confirmation", "start"];
+        assert_eq!(lines(store(1, &[]), store(2, &[1])), expected);
+        assert_eq!(lines(None, store(2, &[1])), ["install and join as server", "start"]);
+        assert_eq!(lines(None, None), ["install as the first server", "install and join as server"]);
+    }
+
+    #[test]
+    fn an_agent_loses_the_settings_of_servers() {
+        let settings = "cluster-cidr: \"10.0.0.0/16\"\netcd-s3-secret-key: \"SECRET\"\n".to_owned();
+        let lines = plan([running("server"), Facts { settings, ..running("agent") }], None);
+        assert_eq!(lines[1], "remove cluster-cidr, etcd-s3-secret-key, restart");
     }
 
     #[test]
@@ -168,7 +269,7 @@ mod tests {
         assert_eq!(plan([server(), agent()], Some("secret")), ["change vip, restart", "change vip, restart"]);
         let (old, stopped) = (Facts { running: Some("old".into()), ..server() }, Facts { running: None, ..agent() });
         assert_eq!(plan([old, stopped], None), ["restart", "start"]);
-        let restored = Facts { has_store: true, ..none() };
+        let restored = Facts { store: store(2, &[1]), ..none() };
         assert_eq!(plan([restored, agent()], None), ["install the archive, start", "up to date"]);
         let pending = |mark: &str, facts| Facts { pending: Some(mark.to_owned()), ..facts };
         let expected = ["install the archive, finish an interrupted change, restart", "install and join as agent"];
@@ -186,6 +287,8 @@ mod tests {
         refused([server(), server()], None, "it is installed as server");
         refused([Facts { flags: vec!["vip".into()], ..server() }, agent()], Some("x"), "the flag --vip");
         refused([Facts { settings: "data-dir: \"/a\"\n".into(), ..server() }, agent()], None, "data-dir cannot change");
+        let stopped = Facts { settings: "data-dir: \"/a\"\n".into(), running: None, ..server() };
+        refused([stopped, agent()], None, "data-dir cannot change");
         refused([server(), Facts { clock: 100, ..agent() }], None, "by 100 s");
     }
 }

@@ -1,11 +1,21 @@
 //! The release archive.
 
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 use std::path::Path;
 
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::Error;
+
+/// With ring, because its assembly is fast in a build that is not optimised for speed.
+fn digest(from: &mut impl Read) -> io::Result<String> {
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = vec![0; 1 << 18];
+    while let count @ 1.. = from.read(&mut buffer)? {
+        hash.update(&buffer[..count]);
+    }
+    Ok(hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+}
 
 /// The SHA-256 of the archive's program, which tells builds of the same version apart.
 pub(crate) fn program_digest(archive: &Path) -> Result<String, Error> {
@@ -14,9 +24,7 @@ pub(crate) fn program_digest(archive: &Path) -> Result<String, Error> {
         for entry in tar.entries()? {
             let mut entry = entry?;
             if entry.path()?.iter().skip(1).eq(["coracle"]) {
-                let mut hash = Sha256::new();
-                io::copy(&mut entry.by_ref(), &mut hash)?;
-                return Ok(Some(format!("{:x}", hash.finalize())));
+                return digest(&mut entry).map(Some);
             }
         }
         Ok(None)

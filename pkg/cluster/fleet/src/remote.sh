@@ -9,6 +9,7 @@ settings=$etc/config.yaml.d/50-cluster.yaml
 joining=$etc/config.yaml.d/40-join.yaml
 # It exists from the start of a change until the machine is seen to work. It says whether the machine is joining.
 pending=$etc/cluster-pending
+token_file=$etc/cluster-token
 staged=/usr/local/lib/coracle-cluster
 
 fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
@@ -28,37 +29,71 @@ find_unit() {
     */coracle-agent.service) role=agent unit=coracle-agent ;;
     esac
     program=$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$unit_file")
+    [ -n "$program" ] || [ ! -e /usr/lib/systemd/system/coracle.service ] || program=/usr/bin/coracle
     program=${program:-/usr/local/bin/coracle}
 }
 
-# setting KEY DEFAULT: a single value from the service's flags, its environment, or its configuration.
+# setting KEY: the effective value for the service, or for a server if there is no service yet.
 setting() {
-    value=$({
-        grep -hs '' "$etc/config.yaml" "$etc"/config.yaml.d/*.y*ml | tr -d '\r' | sed -n "s/^$1: *//p" | sed 's/ *#.*//'
-        sed -n "s/^CORACLE_$(printf '%s' "$1" | tr a-z- A-Z_)=//p" "$etc/$unit.env" 2>/dev/null || true
-        sed -n "s/^ExecStart=.*--$1[\"= ]*\([^\" ]*\).*/\1/p" "$unit_file"
-    } | tail -n 1 | tr -d "\"'")
-    printf '%s\n' "${value:-$2}"
+    set -- --get "$1"
+    [ "$unit_file" != /dev/null ] || [ ! -e "$etc/config.yaml" ] || set -- "$@" server --config "$etc/config.yaml"
+    "${program:-coracle}" settings "$@"
+}
+
+# places KEYS SERVER_KEYS: prints KEY=VALUE for each, or nothing if the machine has no program that can tell.
+places() {
+    [ -d /run/systemd/system ] || fail "systemd does not run on this machine"
+    for tool in flock timeout tar gzip base64 sha256sum; do
+        command -v "$tool" >/dev/null || fail "the program $tool is missing"
+    done
+    "$program" settings --help >/dev/null 2>&1 || return 0
+    [ "$role" = agent ] || set -- "$1 $2"
+    for key in $1; do
+        value=$(setting "$key")
+        printf '%s=%s\n' "$key" "$value"
+    done
+}
+
+# read_files PATH…: prints the contents and the path of each file, and of the files in each folder.
+read_files() {
+    for path; do
+        for file in "$path" "$path"/* "$path"/.*; do
+            [ -f "$file" ] || continue
+            contents=$(base64 -w 0 <"$file")
+            printf '%s %s\n' "$contents" "$file"
+        done
+    done
 }
 
 digest() { sha256sum "$1" 2>/dev/null | cut -d ' ' -f 1; }
 
-# facts DATA_DIR: the data folder is that of the file, or empty.
+# newest_aside DATA_DIR: the folder that the last restore or new join has set aside, if there is one.
+newest_aside() { printf '%s\n' "$1"/server-old-* | sort -V | tail -n 1; }
+
+# data_facts DATA_DIR
+data_facts() {
+    printf 'data=%s\n' "$1"
+    [ ! -e "$1/agent/cluster/cluster.json" ] || echo "joined=yes"
+    [ -e "$1/server/db" ] && [ ! -e "$1/server/joining" ] || return 0
+    echo "store=$(head -n 1 "$1/server/db/FORMAT" 2>/dev/null)"
+    echo "replaced=$(head -n 1 "$(newest_aside "$1")/db/FORMAT" 2>/dev/null)"
+    echo "authority=$(digest "$1/server/tls/server-ca.crt")"
+    [ ! -e "$1/server/settings.json" ] || echo "restored=yes"
+}
+
+# facts DATA_DIR WANTED: the data folder of the service, and that of the file.
 facts() {
-    [ -d /run/systemd/system ] || fail "systemd does not run on this machine"
-    for tool in flock tar gzip sha256sum; do
-        command -v "$tool" >/dev/null || fail "the program $tool is missing"
-    done
     echo "time=$(date +%s)"
     echo "role=$role"
-    echo "name=$(setting node-name "$(cat /proc/sys/kernel/hostname)")"
     case $unit_file in /usr/lib/*) echo "package=yes" ;; esac
     echo "flags=$(grep '^ExecStart=' "$unit_file" | grep -o -- '[" ]--[a-z0-9-]*' | cut -c 4- | tr '\n' ' ')"
-    echo "installed=$(digest "$program")"
+    installed=$(digest "$program")
+    echo "installed=$installed"
     if [ -n "$role" ] && systemctl --quiet is-active "$unit.service"; then
-        echo "running=$(digest "/proc/$(systemctl show --property=MainPID --value "$unit.service")/exe")"
+        running=/proc/$(systemctl show --property=MainPID --value "$unit.service")/exe
+        if [ "$running" -ef "$program" ]; then echo "running=$installed"; else echo "running=$(digest "$running")"; fi
     fi
-    [ ! -e "${1:-$(setting data-dir /var/lib/coracle)}/server/db" ] || echo "store=yes"
+    if [ "$1" -ef "$2" ] || { [ ! -e "$1/server/db" ] && [ ! -e "$1/agent/cluster" ]; }; then data_facts "$2"; else data_facts "$1"; fi
     [ ! -e "$pending" ] || echo "pending=$(cat "$pending")"
     echo "settings:"
     [ ! -e "$settings" ] || cat "$settings"
@@ -118,41 +153,66 @@ change() {
         fail "$unit did not start: $(journalctl --unit="$unit.service" --lines=20 --output=cat 2>/dev/null | sed -n 's/^error: //p' | tail -n 1)"
 }
 
+# put_token TOKEN: prints the path of a file that has it.
+put_token() { put "$token_file" "$1" && printf '%s' "$token_file"; }
+
+stop() { [ -z "$role" ] || systemctl stop "$unit.service"; }
+
+# set_aside DATA_DIR: moves the data of a server away and prints its new place. The server can then join like a new one, and unlike
+# with the setting resync, nothing stays that could move data at a later start.
+set_aside() {
+    stop
+    if [ -e "$1/server" ]; then
+        # The lock of the store, which a server that was started by hand would hold.
+        flock -n "$1/server/db/LOCK" true || fail "a process still uses $1/server"
+        [ "$(stat -c %d "$1")" = "$(stat -c %d "$1/server/db")" ] ||
+            fail "$1/server/db is on another file system; mount that at the data folder"
+        # With this mark, no later run lets the machine begin a cluster of its own.
+        put "$pending" joining
+        chmod 700 "$1/server"
+        mv -T "$1/server" "$1/server-old-$(date +%s)"
+    fi
+    newest_aside "$1"
+}
+
 # The machine works. It needs neither a token nor its first taints again.
 finish() {
-    [ ! -e "$joining" ] || put "$joining" "$(grep '^server: ' "$joining" || true)"
-    rm -f "$pending"
+    [ ! -e "$joining" ] || put "$joining" "$(grep -E '^(server|cluster-init): ' "$joining" || true)"
+    rm -f "$token_file" "$pending"
     unstage
 }
 
-unstage() { rm -rf "$staged"; }
+unstage() { rm -rf "$staged" "$staged".*; }
 
-kubeconfig_file() { setting write-kubeconfig "$(setting kubeconfig-output "$etc/coracle.yaml")"; }
+# The next four functions begin with the arguments KUBECONFIG and DATA_DIR of this machine's server.
+admin() (
+    export CORACLE_KUBECONFIG_OUTPUT="$1" CORACLE_DATA_DIR="$2"
+    shift 2
+    exec "$program" "$@"
+)
 
-kubeconfig() { cat "$(kubeconfig_file)"; }
+server_token() { cat "$2/server/token"; }
 
-# admin COMMAND…: runs a command of the administrator against this machine's server.
-admin() { CORACLE_KUBECONFIG_OUTPUT=$(kubeconfig_file) "$program" "$@"; }
-
-server_token() { cat "$(setting data-dir /var/lib/coracle)/server/token"; }
-
-api_port() { setting https-listen-port 6443; }
+agent_token() { admin "$@" token create --ttl=1h --description='coracle cluster apply'; }
 
 snapshot() {
     # The change may be the repair of a bucket's settings.
-    said=$(admin snapshot save --name before-apply 2>&1) || case $said in
+    said=$(admin "$@" snapshot save --name before-apply 2>&1) || case $said in
     *"is saved, but not uploaded"*) ;;
     *) fail "${said#error: }" ;;
     esac
     printf '%s\n' "$said" | grep -o 'before-apply-[A-Za-z0-9._-]*' | head -n 1
-    admin snapshot prune --name before-apply >/dev/null 2>&1 || true
+    admin "$@" snapshot prune --name before-apply >/dev/null 2>&1 || true
 }
 
+# uninstall DATA_DIR RUN_DIR: the script of version 0.2.0 cannot find these by itself.
 uninstall() {
     unstage
-    [ ! -x "${program%/*}/coracle-uninstall" ] ||
-        CORACLE_DATA_DIR=$(setting data-dir /var/lib/coracle) CORACLE_RUN_DIR=$(setting run-dir /run/coracle) \
-            "${program%/*}/coracle-uninstall"
+    if [ -x "${program%/*}/coracle-uninstall" ]; then
+        CORACLE_DATA_DIR=$1 CORACLE_RUN_DIR=$2 "${program%/*}/coracle-uninstall"
+    elif [ -n "$role" ] || [ -e "$1/server" ] || [ -e "$1/agent/cluster" ]; then
+        fail "${program%/*}/coracle-uninstall is missing, so Coracle and the data in $1 stay"
+    fi
 }
 
 find_unit

@@ -1,5 +1,8 @@
 //! `coracle cluster` over real SSH servers.
 
+pub mod obstacles;
+pub mod restores;
+
 use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -21,6 +24,8 @@ use crate::kubectl::{Kubectl, eventually};
 const LIMIT: Duration = Duration::from_secs(180);
 /// Variable with the program of an earlier release. Without it, the upgrade starts from another build of this one.
 const PREVIOUS: &str = "CORACLE_PREVIOUS_BINARY";
+/// Where runs keep the sockets of their connections. The path must be short.
+const SOCKETS: &str = "/run/coracle/operator";
 
 pub fn applied() -> anyhow::Result<()> {
     explained(application::hosts()?, |hosts| {
@@ -76,10 +81,13 @@ fn archives() -> anyhow::Result<(String, String)> {
 }
 
 fn file(archive: &str, hosts: &[Host]) -> String {
+    file_with(archive, hosts, &format!("  vip: {VIP}\n  load-balancer-addresses: {LOAD_BALANCER_IP}/32\n"))
+}
+
+fn file_with(archive: &str, hosts: &[Host], settings: &str) -> String {
     let eviction = EVICTION.trim_start_matches("--eviction-hard=");
     let mut text = format!(
-        "archive: {archive}\nssh: {{user: admin, config: ssh_config}}\nsettings:\n  vip: {VIP}\n  \
-         load-balancer-addresses: {LOAD_BALANCER_IP}/32\n  eviction-hard: {eviction}\nmachines:\n"
+        "archive: {archive}\nssh: {{user: admin, config: ssh_config}}\nsettings:\n{settings}  eviction-hard: {eviction}\nmachines:\n"
     );
     for host in hosts {
         let more = match host.name.as_str() {
@@ -103,6 +111,8 @@ fn write(text: &str) -> anyhow::Result<()> {
 
 fn start(line: &str) -> anyhow::Result<Child> {
     let mut command = Command::new(binary());
+    fs::create_dir_all(SOCKETS)?;
+    command.env("XDG_RUNTIME_DIR", SOCKETS);
     command.arg("cluster").args(line.split(' ')).current_dir(work_dir()).process_group(0);
     Ok(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
 }

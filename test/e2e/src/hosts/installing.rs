@@ -204,6 +204,10 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
             ensure!(asked.lines().any(|line| line == part), "{round} did not ask for {part:?}: {asked}");
         }
     }
+    ensure!(install(&["server", "--data-dir=/run/moved"])?.status.success(), "another data folder");
+    host.run("mkdir -p /run/moved/server/db")?;
+    refuses(&["server"], "the data is in /run/moved")?;
+    ensure!(host.coracle("settings --get data-dir")? == "/run/moved", "the refused upgrade changed the service");
     refuses(&["agent"], "installed as server")?;
     refuses(&["worker"], "give server or agent")?;
     fs::write(crate::host::work_dir().join("newer"), "#!/bin/sh\necho coracle 99.0.0\n")?;
@@ -217,7 +221,7 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     by_hand.kill()?;
     by_hand.wait()?;
     refused?;
-    host.run("rm -rf /run/systemd /run/by-hand")?;
+    host.run("rm -rf /run/systemd /run/by-hand /run/moved")?;
     host.remove_stand_in("systemctl")?;
     for folder in covered {
         host.run(&format!("umount {folder}"))?;

@@ -66,6 +66,8 @@ pub const LONG: &[(&str, Scenario)] = &[
 /// These need other servers, and run only if they are named: see `test/cluster/fleet`.
 pub const FLEET: &[(&str, Scenario)] = &[
     ("fleet_comes_from_one_file", super::fleet::applied),
+    ("fleet_overcomes_obstacles", super::fleet::obstacles::overcome),
+    ("fleet_rejoins_after_restores", super::fleet::restores::rejoined),
     ("fleet_returns_from_a_bucket", super::offsite::restored),
     ("fleet_is_monitored", super::monitoring::alerts),
     ("fleet_is_behind_a_balancer", super::topologies::balancers),

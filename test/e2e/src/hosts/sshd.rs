@@ -42,6 +42,7 @@ pub fn start(hosts: &[Host]) -> anyhow::Result<Vec<Outside>> {
             "-oPidFile=none",
             "-oAuthorizedKeysFile=/run/keys",
             "-oStrictModes=no",
+            "-oBanner=/etc/hosts",
             "-h",
         ]);
         let server = Outside::start(&format!("sshd-{}", host.name), command.arg(&host_key))?;

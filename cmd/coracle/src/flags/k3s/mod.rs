@@ -52,11 +52,14 @@ pub fn boolean(text: &str) -> Option<bool> {
     }
 }
 
+pub fn runs_on_agents(component: &str) -> bool {
+    [KUBELET, "kube-proxy"].contains(&component)
+}
+
 impl Translation {
     /// Adds a setting of k3s. An agent skips the arguments of components that only servers have.
     pub fn add(&mut self, row: &Row, values: &[String], is_agent: bool) {
-        let is_elsewhere =
-            matches!(row.rule, Rule::Arguments(component) if is_agent && ![KUBELET, "kube-proxy"].contains(&component));
+        let is_elsewhere = matches!(row.rule, Rule::Arguments(component) if is_agent && !runs_on_agents(component));
         if row.component == K3S && !is_elsewhere {
             self.apply(row, values, row.name);
         }

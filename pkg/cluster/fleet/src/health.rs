@@ -1,0 +1,45 @@
+//! The cluster's view of the machines. A service that runs proves nothing: the cluster may refuse it, or not reach it.
+
+use futures::{StreamExt as _, stream};
+
+use crate::Error;
+use crate::api::{Api, Status};
+use crate::plan::{Action, Health, Step};
+
+/// How many nodes are checked at once.
+pub(crate) const CHECKS_AT_ONCE: usize = 8;
+
+impl Api<'_> {
+    /// Fails unless the machine works as a server and as a node, as far as it is one.
+    pub async fn check_machine(&self, Step { machine, facts, .. }: &Step<'_>, status: &Status) -> Result<(), Error> {
+        let own = status.server(&facts.name);
+        if machine.is_server && !own.is_some_and(|own| own.ready) {
+            let state = own.map_or("is no member", |own| &own.state);
+            return Err(Error::Unready(format!("the server {} {state}", facts.name)));
+        }
+        if machine.runs_node() { self.check_node(&facts.name).await } else { Ok(()) }
+    }
+
+    /// Adds the cluster's view to the steps.
+    pub async fn review(&self, steps: &mut [Step<'_>], status: &Status) -> Result<(), Error> {
+        let members = self.member_ids().await?;
+        for step in steps.iter_mut().filter(|step| step.is(Action::Start, true) && !members.is_empty()) {
+            if step.store_ids().is_some_and(|ids| !members.contains(&ids.member)) {
+                step.action = Action::Rejoin;
+            }
+        }
+        let running = steps.iter_mut().filter(|step| matches!(step.action, Action::Nothing | Action::Restart));
+        let check = async |step: &mut Step<'_>| {
+            let checked = self.check_machine(step, status).await;
+            step.health = checked.map_or_else(|error| Health::Failing(error.to_string()), |()| Health::Working);
+        };
+        stream::iter(running).for_each_concurrent(CHECKS_AT_ONCE, check).await;
+        Ok(())
+    }
+
+    /// The IDs of the servers that are members.
+    async fn member_ids(&self) -> Result<Vec<u64>, Error> {
+        let servers = self.get(self.program.servers_path).await?;
+        Ok(servers["members"].as_array().into_iter().flatten().filter_map(|member| member["id"].as_u64()).collect())
+    }
+}
