@@ -2,7 +2,8 @@
 //!
 //! The client uses one server until it fails, and does not check others meanwhile. The list of servers is kept in a
 //! file, and the address that the user configured is never dropped, so that a machine finds its cluster again after any
-//! absence.
+//! absence. A server that stops leaves the list, so the client also remembers the last ones that left: after all servers
+//! were stopped in turn, any of them may return first, or be restored alone.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -17,6 +18,8 @@ use crate::repeats::should_log;
 
 /// More servers than any cluster has. A longer list is invalid.
 const SERVERS_MAX: usize = 64;
+/// How many servers that have left the list are still tried.
+const FORMER_MAX: usize = 4;
 /// After this many refusals in a row (503, 504), the client switches to another server.
 const COMPLAINTS_MAX: u32 = 3;
 
@@ -36,6 +39,8 @@ struct State {
     /// The address that the user configured.
     seed: String,
     learned: Vec<String>,
+    /// Servers that have left the list, the latest first.
+    former: Vec<String>,
     failed: Vec<(String, Instant)>,
     current: Option<String>,
     complaints: u32,
@@ -52,11 +57,14 @@ impl State {
         all
     }
 
-    /// The current server first, then those that have not failed, then the others by the time of their failure.
+    /// The current server first, then those that have not failed, then the others by the time of their failure. Former
+    /// servers are the last resort.
     fn order(&self) -> Vec<String> {
         let mut all = self.all();
         let failed_at = |server: &String| self.failed.iter().find(|(name, _)| name == server).map(|(_, at)| *at);
-        all.sort_by_key(|server| (self.current.as_ref() != Some(server), failed_at(server)));
+        all.sort_by_key(failed_at);
+        all.extend(self.former.iter().cloned());
+        all.sort_by_key(|server| self.current.as_ref() != Some(server));
         all
     }
 
@@ -108,14 +116,17 @@ impl Servers {
             return;
         }
         tracing::info!(?servers, "the servers of the cluster");
-        state.learned = servers;
+        let mut former = [std::mem::replace(&mut state.learned, servers), std::mem::take(&mut state.former)].concat();
+        former.retain(|server| !state.all().contains(server));
+        former.truncate(FORMER_MAX);
+        state.former = former;
         let gone = state.current.as_ref().is_some_and(|current| !state.all().contains(current));
         if gone {
             state.leave();
         }
-        let learned = state.learned.clone();
+        let known = [&state.learned[..], &state.former].concat();
         drop(state);
-        self.keep(&learned);
+        self.keep(&known);
     }
 
     /// Closes the current connections, because their credentials are outdated.
@@ -234,6 +245,21 @@ mod tests {
         assert_eq!(servers.order(), ["c:1", "b:1", "a:1"]);
         servers.chosen("a:1");
         assert_eq!(servers.order(), ["a:1", "c:1", "b:1"]);
+    }
+
+    #[test]
+    fn servers_that_were_stopped_in_turn_are_tried_last() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("servers.json");
+        let servers = Servers::new("a:1", Some(file.clone()));
+        for running in [&["a:1", "b:1", "c:1"][..], &["b:1", "c:1"], &["c:1"]] {
+            servers.learn(names(running));
+        }
+        servers.failed("c:1", &"refused");
+        assert_eq!(servers.order(), ["a:1", "c:1", "b:1"]);
+        assert_eq!(Servers::new("a:1", Some(file)).order(), ["c:1", "b:1", "a:1"]);
+        (0..9).for_each(|number| servers.learn(vec![format!("new:{number}")]));
+        assert_eq!(servers.order(), ["new:8", "a:1", "new:7", "new:6", "new:5", "new:4"]);
     }
 
     #[test]
