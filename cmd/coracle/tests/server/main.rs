@@ -8,6 +8,7 @@ mod issuers;
 mod programs;
 mod ready;
 mod released;
+mod released_bucket;
 mod running;
 mod scheduling;
 mod security;
