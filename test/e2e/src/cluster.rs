@@ -164,11 +164,12 @@ impl Cluster {
 }
 
 pub fn binary() -> PathBuf {
-    match std::env::var_os("CORACLE_BINARY") {
-        Some(path) => path.into(),
-        // Cargo puts it beside this program.
-        None => std::env::current_exe().ok().and_then(|p| Some(p.parent()?.join("coracle"))).unwrap_or_default(),
-    }
+    std::env::var_os("CORACLE_BINARY").map_or_else(built_binary, PathBuf::from)
+}
+
+/// The program of this checkout. Cargo puts it beside this one.
+pub fn built_binary() -> PathBuf {
+    std::env::current_exe().ok().and_then(|p| Some(p.parent()?.join("coracle"))).unwrap_or_default()
 }
 
 pub fn log_tail(lines: usize) -> String {

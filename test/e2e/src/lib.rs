@@ -103,7 +103,7 @@ fn skip(part: &str) {
 struct Report {
     passed: usize,
     skipped: usize,
-    failed: Vec<&'static str>,
+    failed: Vec<String>,
 }
 
 impl Report {
@@ -115,7 +115,7 @@ impl Report {
     }
 
     /// Prints the result of a scenario and returns whether it passed.
-    fn add(&mut self, name: &'static str, took: Duration, outcome: anyhow::Result<()>) -> bool {
+    fn add(&mut self, name: &str, took: Duration, outcome: anyhow::Result<()>) -> bool {
         let seconds = took.as_secs_f64();
         let has_skipped = HAS_SKIPPED.swap(false, Ordering::Relaxed);
         match &outcome {
@@ -129,7 +129,7 @@ impl Report {
             }
             Err(error) => {
                 println!("FAIL {name} ({seconds:.1} s): {error:#}");
-                self.failed.push(name);
+                self.failed.push(name.to_owned());
             }
         }
         outcome.is_ok()

@@ -42,6 +42,7 @@ mod topologies;
 pub mod traffic;
 pub mod trio;
 mod work;
+mod year;
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;

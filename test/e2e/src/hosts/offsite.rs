@@ -116,7 +116,7 @@ fn contents(shop: &str) -> Vec<&str> {
 }
 
 /// Waits for a whole second that is clear of all earlier writes, and returns it.
-fn next_second() -> String {
+pub fn next_second() -> String {
     let moment = Timestamp::from_second(Timestamp::now().as_second() + 2).unwrap_or_default();
     std::thread::sleep(SystemTime::from(moment).duration_since(SystemTime::now()).unwrap_or_default());
     moment.to_string()
@@ -177,7 +177,8 @@ fn stopped(server: &mut Host, latest: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn wipe(server: &mut Host) -> anyhow::Result<()> {
+/// Replaces the machine's disk with an empty one, and boots it.
+pub fn wipe(server: &mut Host) -> anyhow::Result<()> {
     server.switch_off()?;
     for part in ["data/server", "data/snapshots", "data/agent/containerd", "data/agent/kubelet"] {
         fs::remove_dir_all(server.dir.join(part))?;

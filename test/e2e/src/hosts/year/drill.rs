@@ -1,0 +1,56 @@
+//! The judge: a drill on the spare machine, and a server that starts on its result.
+
+use std::fs;
+use std::time::Instant;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use super::ledger::NAMESPACE;
+use super::machines::wait_until_ready;
+use super::{LIMIT, SPARE, Year};
+use crate::cluster::built_binary;
+
+const KEPT: &str = "/var/lib/coracle/drilled";
+
+impl Year<'_> {
+    /// Call it while `coracle status` is green: then no drill may fail.
+    pub(super) fn drill(&mut self) -> anyhow::Result<()> {
+        self.wait_until_archived()?;
+        let objects = serde_saphyr::from_multiple(&self.export_latest()?)?;
+        self.ledger.compare_objects(&objects).context("the export")?;
+
+        let spare = &mut self.hosts[SPARE];
+        // Without the bucket's settings.
+        spare.write(
+            "etc/drilled.yaml",
+            "disable-agent: true\ndisable-scheduler: true\ndisable-controller-manager: true",
+        )?;
+        spare.launch(&format!("server --config=/etc/coracle/drilled.yaml --data-dir={KEPT}"))?;
+        wait_until_ready(spare)?;
+        self.ledger.compare(&spare.kubectl()?).context("the drill's result")?;
+        spare.kill()?;
+        Ok(fs::remove_file(spare.kubeconfig())?)
+    }
+
+    /// Repeats the drill until it has the last write, which waits up to a second for its upload. Returns its report.
+    pub(super) fn wait_until_archived(&self) -> anyhow::Result<Value> {
+        let spare = &self.hosts[SPARE];
+        // This build drills, so that the cluster may run a release without that command.
+        let drill =
+            format!("{} snapshot drill --recovery-key={} --keep={KEPT} -o json", built_binary().display(), self.key);
+        let deadline = Instant::now() + LIMIT;
+        loop {
+            spare.run(&format!("rm -rf {KEPT}"))?;
+            let result: Value = serde_json::from_str(&spare.run(&drill)?)?;
+            if result["revision"].as_u64().context("the drill names no revision")? >= self.ledger.revision {
+                return Ok(result);
+            }
+            ensure!(Instant::now() < deadline, "revision {} is not archived: {result}", self.ledger.revision);
+        }
+    }
+
+    pub(super) fn export_latest(&self) -> anyhow::Result<String> {
+        self.hosts[SPARE].coracle(&format!("snapshot export -n {NAMESPACE} --to=latest --recovery-key={}", self.key))
+    }
+}
