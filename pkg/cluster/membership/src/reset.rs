@@ -16,6 +16,8 @@ use crate::start_error::StartError;
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
 const LINEAGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same with `--resync`, which does nothing without the answer. A server that was just restored may be busy.
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks at a normal start what an earlier reset or restore has left in the data folder. `own` are this server's
 /// settings.
@@ -79,10 +81,9 @@ pub async fn check_lineage(
         return Ok(());
     }
     let Some(own) = offline::owner(&data_dir.join("server/db"))? else { return Ok(()) };
-    let (answer, missed_rotation) = tokio::join!(
-        tokio::time::timeout(LINEAGE_TIMEOUT, lineage),
-        tokio::time::timeout(LINEAGE_TIMEOUT, missed_rotation)
-    );
+    let limit = if resync { RESYNC_TIMEOUT } else { LINEAGE_TIMEOUT };
+    let (answer, missed_rotation) =
+        tokio::join!(tokio::time::timeout(limit, lineage), tokio::time::timeout(limit, missed_rotation));
     let missed_rotation = missed_rotation.unwrap_or(false);
     let cluster = match answer
         .map_or_else(|_| Err("no answer in time".to_owned()), |answer| answer.map_err(|error| error.to_string()))
