@@ -38,8 +38,10 @@ impl Entry {
 pub async fn run(storage: &Storage, lifetime: Duration) -> ApiResult<()> {
     let (mut entries, revision) = load(storage, lifetime)?;
     let mut changes = storage.watch(PREFIX, revision).map_err(from_storage)?;
+    // Each call starts a task that lasts as long as the store.
+    let leads = storage.leadership();
     loop {
-        let delay = if *storage.leadership().borrow() { Duration::ZERO } else { RETRY };
+        let delay = if *leads.borrow() { Duration::ZERO } else { RETRY };
         let next = entries.front().map(|entry| entry.due + delay);
         tokio::select! {
             change = changes.next() => match change {
