@@ -9,8 +9,11 @@ pub use fleet::ReadFiles;
 /// More than any parser of these files accepts.
 const BYTES_MAX: u64 = 2 << 20;
 
+/// Paths with their contents.
+type Files = Vec<(PathBuf, Vec<u8>)>;
+
 /// The [`ReadFiles`] of this machine.
-pub fn local(paths: &[PathBuf]) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+pub fn local(paths: &[PathBuf]) -> io::Result<Files> {
     let mut found = Vec::new();
     for path in paths {
         let inside = match fs::read_dir(path) {
@@ -34,7 +37,7 @@ fn named(path: &Path) -> impl Fn(io::Error) -> io::Error {
 
 /// A machine with these paths and texts.
 #[cfg(test)]
-pub fn pretend(files: &[(&str, &str)]) -> impl Fn(&[PathBuf]) -> io::Result<Vec<(PathBuf, Vec<u8>)>> + use<> {
+pub fn pretend(files: &[(&str, &str)]) -> impl Fn(&[PathBuf]) -> io::Result<Files> + use<> {
     let files: Vec<(PathBuf, Vec<u8>)> =
         files.iter().map(|(path, text)| (path.into(), text.as_bytes().to_vec())).collect();
     move |paths| {
