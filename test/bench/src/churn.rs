@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::cluster::{Cluster, binary};
+use e2e::cluster::Cluster;
 use e2e::host;
+use e2e::host::binary;
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::api::{Api, DeleteParams, ListParams};
 use serde_json::Value;

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use cri::{RuntimeService as _, v1};
-use e2e::cluster::{Cluster, binary};
+use e2e::cluster::Cluster;
+use e2e::host::binary;
 use e2e::{host, kubectl::eventually};
 
 use crate::report::Report;

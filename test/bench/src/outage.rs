@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
+use e2e::host;
 use e2e::hosts::application::{self, LOAD_BALANCER_IP, SERVERS, pod_processes};
 use e2e::hosts::{self, Host};
 use e2e::kubectl::eventually;
-use e2e::{cluster, host};
 use serde_json::Value;
 
 use self::clients::{Client, LEAD, PERIOD, Request, Survivors};
@@ -164,7 +164,7 @@ fn crash(hosts: &mut [Host]) -> anyhow::Result<()> {
 fn upgrade(hosts: &mut [Host]) -> anyhow::Result<()> {
     for number in 0..hosts.len() {
         hosts[number].terminate()?;
-        hosts[number].program = cluster::binary();
+        hosts[number].program = host::binary();
         hosts[number].relaunch()?;
         eventually(LIMIT, || hosts[number.min(SERVERS - 1)].coracle("status"))?;
         for server in &hosts[..SERVERS] {

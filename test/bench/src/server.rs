@@ -34,7 +34,7 @@ impl Server {
         // The port is free until the server takes it a moment later.
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let started = Instant::now();
-        let process = Command::new(e2e::cluster::binary())
+        let process = Command::new(e2e::host::binary())
             .args(["server", "--disable-agent", "--bind-address=127.0.0.1", "--log-level=warn"])
             .args(["--disable-controller-manager", "--disable-scheduler"].iter().filter(|_| !loops))
             .args(flags)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ChildStdout;
 
 use anyhow::{Context as _, ensure};
-use e2e::{cluster, host};
+use e2e::host;
 
 use crate::HistoryOptions;
 
@@ -68,7 +68,7 @@ fn pass_on(out: ChildStdout) -> (u64, u64) {
 
 /// Returns a script that starts the server under test with the replaced C library calls.
 fn wrapper() -> anyhow::Result<PathBuf> {
-    let binary = std::path::absolute(cluster::binary())?;
+    let binary = std::path::absolute(host::binary())?;
     let program = std::env::current_exe()?;
     let library = program.parent().unwrap_or(Path::new("/")).join("libpreload.so");
     for file in [&binary, &library] {

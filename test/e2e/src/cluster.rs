@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use crate::families::Families;
+use crate::host::binary;
 use crate::hosts::trio::Trio;
 use crate::kubectl::{Kubectl, eventually};
 use crate::{balancer, host, hosts};
@@ -161,15 +162,6 @@ impl Cluster {
         }
         println!("--- coracle.log\n{}", log_tail(25));
     }
-}
-
-pub fn binary() -> PathBuf {
-    std::env::var_os("CORACLE_BINARY").map_or_else(built_binary, PathBuf::from)
-}
-
-/// The program of this checkout. Cargo puts it beside this one.
-pub fn built_binary() -> PathBuf {
-    std::env::current_exe().ok().and_then(|p| Some(p.parent()?.join("coracle"))).unwrap_or_default()
 }
 
 pub fn log_tail(lines: usize) -> String {

@@ -177,6 +177,16 @@ pub fn repository() -> PathBuf {
     path.canonicalize().unwrap_or(path)
 }
 
+/// The program under test.
+pub fn binary() -> PathBuf {
+    std::env::var_os("CORACLE_BINARY").map_or_else(built_binary, PathBuf::from)
+}
+
+/// The program of this checkout. Cargo puts it beside this one.
+pub fn built_binary() -> PathBuf {
+    std::env::current_exe().ok().and_then(|p| Some(p.parent()?.join("coracle"))).unwrap_or_default()
+}
+
 /// Folder for the files of a run. It is on a real file system, because the tests cover the store.
 pub fn work_dir() -> PathBuf {
     repository().join("build").join(std::env::var(WORK_DIR).unwrap_or_else(|_| "e2e".to_owned()))

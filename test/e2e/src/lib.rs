@@ -12,12 +12,13 @@ pub mod families;
 pub mod host;
 pub mod hosts;
 pub mod http;
+mod kube_clients;
 pub mod refusals;
 mod scenarios;
 pub mod wire;
 
 pub use conformance::kubectl;
-pub use scenarios::{conformance_client, kube_client};
+pub use kube_clients::{conformance_client, kube_client};
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -15,12 +15,13 @@
 //! - `state`: the running server, and the context of a request
 //! - `catalogue`: custom kinds, aggregated APIs, and the documents that describe all kinds
 //! - `outbound`: connections to other servers; `reader`: the store, as authentication and admission read it
-//! - `http`: bodies, paths, queries, content negotiation
+//! - `http`: bodies, paths, queries, content negotiation; `lanes`: threads and memory for expensive requests
 
 mod admit;
 mod catalogue;
 mod connections;
 mod http;
+mod lanes;
 mod nonresource;
 mod outbound;
 pub mod reader;

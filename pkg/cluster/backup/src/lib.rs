@@ -25,6 +25,7 @@ pub mod restore;
 pub mod revision;
 mod saving;
 pub mod schedule;
+mod start;
 
 pub use archive::{Archive, ArchiveError, Contents, Header};
 pub use error::Error;

@@ -14,6 +14,7 @@ use serde_json::json;
 use storage::{Attributes, Change, NewObject, Storage, UpdateError};
 
 use crate::Error;
+pub use crate::start::{Replaced, Start};
 
 const KEY: &str = "/coracle/lineage";
 const RETRY: Duration = Duration::from_secs(10);
@@ -25,24 +26,6 @@ pub struct Lineage {
     pub earlier: Vec<u64>,
     /// `None` for a new cluster, and for one that version 0.2.0 restored.
     pub start: Option<Start>,
-}
-
-/// The restore or reset with which a cluster began.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Start {
-    /// The last revision of the previous cluster that this one contains.
-    pub revision: u64,
-    /// Unix time in seconds.
-    pub time: u64,
-    /// The clusters that this one takes over from. `None` until it has seen the bucket.
-    pub replaces: Option<Vec<Replaced>>,
-}
-
-/// A cluster that counts as ended as long as it has no backup beyond this revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replaced {
-    pub cluster: u64,
-    pub revision: u64,
 }
 
 impl Lineage {

@@ -23,12 +23,12 @@ pub enum StartError {
          start it once with --server, --token and --resync, which moves its data aside"
     )]
     Replaced,
-    /// The data does not belong to the cluster of `--server`, for this reason.
     #[error(
         "the cluster's certificate authorities were replaced while this server was away; to let it join again, start it once \
          with --resync and the new token from server/token of another server"
     )]
     MissedRotation,
+    /// The data does not belong to the cluster of `--server`, for this reason.
     #[error("{0}; start it once with --resync to move the data aside and join again")]
     ForeignData(&'static str),
     #[error("a restore was interrupted: run it again, or remove {} to start with an empty cluster", .0.display())]

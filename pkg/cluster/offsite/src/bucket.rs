@@ -11,7 +11,8 @@ use object_store::{MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-use crate::checksum::{Checksum, Memory};
+use crate::checksum::Checksum;
+use crate::objects::{Memory, Object};
 use crate::transport::Transport;
 use crate::{Error, Settings};
 
@@ -20,17 +21,6 @@ const PART_BYTES: usize = 8 << 20;
 /// Larger objects are no backups: the store would not fit into memory.
 const OBJECT_BYTES_MAX: u64 = 16 << 30;
 const RETRIES: usize = 4;
-
-/// An object in a listing.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Object {
-    /// The path below the bucket's folder.
-    pub name: String,
-    pub size: u64,
-    pub etag: Option<String>,
-    /// Unix time in milliseconds, by the bucket's clock.
-    pub modified: i64,
-}
 
 #[derive(Clone)]
 pub struct Bucket {

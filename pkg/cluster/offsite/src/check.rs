@@ -1,7 +1,7 @@
 //! Finds out on a server, without the recovery key, whether a restore would bring this cluster back.
 //!
 //! It follows the restore's own path: the line, its newest snapshot, and the segments after that. Listings decide most of
-//! it (see [`crate::checksum`]). A thorough check also downloads the newest objects, because a bucket may list an
+//! it (see [`crate::verification`]). A thorough check also downloads the newest objects, because a bucket may list an
 //! object that it cannot deliver.
 
 use std::time::Duration;

@@ -3,7 +3,7 @@ use std::time::Duration;
 use backup::ArchiveError;
 use jiff::Timestamp;
 
-use crate::lines::Id;
+use crate::line_id::Id;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -20,8 +20,10 @@ mod checksum;
 mod collector;
 mod error;
 mod keys;
+mod line_id;
 pub mod lines;
 pub mod moment;
+mod objects;
 mod retention;
 mod segments;
 mod settings;
@@ -31,6 +33,7 @@ mod survey;
 mod transport;
 mod upload;
 pub mod uploader;
+mod verification;
 
 pub use bucket::Bucket;
 pub use error::Error;

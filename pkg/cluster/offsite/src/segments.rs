@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::bucket::Object;
 use crate::checksum::Checksum;
+use crate::objects::Object;
 use crate::{Bucket, Error};
 
 const LOG: &str = "log";

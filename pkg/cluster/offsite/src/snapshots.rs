@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use backup::folder::{Listed, check_name, time_of};
 use backup::{Archive, Header};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde::{Deserialize, Serialize};
 
-use crate::bucket::Object;
 use crate::checksum::Checksum;
 use crate::keys::{self, RecoveryKey};
+use crate::objects::{Description, Object};
 use crate::{Bucket, Error};
 
 /// How many requests run at once.
@@ -19,19 +18,6 @@ pub(crate) const BASE: &str = "log-base";
 const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
 /// Enough for the headers of the encryption and of the snapshot.
 const START_BYTES: usize = 256 << 10;
-
-/// The contents of `NAME.json`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Description {
-    #[serde(flatten)]
-    pub listed: Listed,
-    /// Version 0.2.0 wrote none.
-    #[serde(default)]
-    pub checksum: Option<Checksum>,
-    /// The server belonged to another cluster by the time of the upload, so this is no sign that the snapshot's went on.
-    #[serde(default)]
-    pub late: bool,
-}
 
 /// A snapshot of which the bucket has the data, the description, or both.
 pub(crate) struct Remote {

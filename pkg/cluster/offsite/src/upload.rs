@@ -9,8 +9,8 @@ use backup::folder::{Listed, time_of};
 use backup::{Header, Lineage, SnapshotKeeper};
 
 use crate::keys::{self, Recipient};
+use crate::objects::Description;
 use crate::signals::Signals;
-use crate::snapshots::Description;
 use crate::{Bucket, Error, Survey};
 
 /// How many names a snapshot tries.

@@ -1,12 +1,12 @@
 //! Looks for Secrets without the current key, in a server's state and in the raw bytes of its store's files.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use memchr::memmem;
+use pki::Pki;
 use serde::{Deserialize, Serialize};
-
-use crate::Server;
+use storage::Storage;
 
 /// What one server has found. It looks only if Secrets are encrypted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -28,18 +28,18 @@ pub struct Inspection {
 
 impl Inspection {
     /// Blocks on the disk.
-    pub(crate) fn of(server: &Server) -> io::Result<Self> {
-        let keys = server.pki.keys();
+    pub(crate) fn of(pki: &Pki, storage: &Storage, data_dir: &Path) -> io::Result<Self> {
+        let keys = pki.keys();
         let mut found = Self {
             previous_keys: keys.previous_secrets_keys(),
             has_next_key: keys.has_next_secrets_key(),
-            old_folders: backup::restore::left_over(&server.data_dir),
+            old_folders: backup::restore::left_over(data_dir),
             ..Self::default()
         };
         let Some((current, _)) = keys.secrets_key() else { return Ok(found) };
-        let by_key = server.storage.encrypted_by_key();
+        let by_key = storage.encrypted_by_key();
         found.outdated_secrets = by_key.iter().filter(|(id, _)| *id != current).map(|(_, count)| count).sum();
-        server.storage.search_files(|bytes| {
+        storage.search_files(|bytes| {
             found.has_plain_text |= has_plain_secret(bytes);
             found.has_earlier_versions |=
                 storage::key_ids_in(bytes).any(|id| found.previous_keys.iter().any(|previous| previous == id));

@@ -5,18 +5,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::authn::join_token;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use pki::renewal::ServerCertificates;
-use pki::{Ca, KeySet, Pki};
+use pki::{Ca, JoinToken, KeySet, Pki};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use storage::{Member, Storage};
 
 use crate::inspection::Inspection;
-use crate::{Error, Progress, token};
+use crate::{Error, Progress};
 
 /// For a report, which a server makes from memory.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -103,7 +104,7 @@ impl Server {
                 storage.finish_encrypted_writes().await;
                 installed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
             }
-            Message::Token(hash) => return Ok(json!(token::own_with_hash(&self, &hash))),
+            Message::Token(hash) => return Ok(json!(self.token_with_hash(&hash))),
             Message::Inspect => return Ok(json!(self.inspect().await?)),
             Message::EraseHistory => self.storage.erase_history().await.map_err(|error| error.to_string()),
         };
@@ -116,9 +117,15 @@ impl Server {
         (self.write_files)()
     }
 
+    pub(crate) fn token_with_hash(&self, hash: &str) -> Option<String> {
+        let token = JoinToken::parse(&std::fs::read_to_string(&self.token_file).ok()?).ok()?;
+        Some(token.secret).filter(|secret| join_token::hash(secret) == hash)
+    }
+
     async fn inspect(self: Arc<Self>) -> Result<Inspection, String> {
         self.storage.read_barrier().await.map_err(|error| error.to_string())?;
-        let inspected = tokio::task::spawn_blocking(move || Inspection::of(&self)).await;
+        let inspected =
+            tokio::task::spawn_blocking(move || Inspection::of(&self.pki, &self.storage, &self.data_dir)).await;
         inspected.map_err(|error| error.to_string())?.map_err(|error| format!("cannot read its store's files: {error}"))
     }
 

@@ -8,7 +8,6 @@ use auth::authn::join_token;
 use client::{Informers, Scope};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
-use pki::JoinToken;
 
 use crate::Error;
 use crate::server::{Message, Server};
@@ -18,11 +17,6 @@ const NAMESPACE: &str = "kube-system";
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) fn own_with_hash(server: &Server, hash: &str) -> Option<String> {
-    let token = JoinToken::parse(&std::fs::read_to_string(&server.token_file).ok()?).ok()?;
-    Some(token.secret).filter(|secret| join_token::hash(secret) == hash)
-}
-
 pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<(), Error> {
     let secrets = informers.get::<Secret>(Scope::object(NAMESPACE, join_token::SECRET));
     let (mut changes, mut pause) = (secrets.subscribe(), PAUSE_FIRST);
@@ -31,7 +25,7 @@ pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<
         let hash =
             known.and_then(|known| String::from_utf8(known.data.as_ref()?.get(join_token::SERVER)?.0.clone()).ok());
         let is_valid = match hash {
-            Some(hash) => own_with_hash(&server, &hash).is_some() || fetch(&server, hash).await?,
+            Some(hash) => server.token_with_hash(&hash).is_some() || fetch(&server, hash).await?,
             None => true,
         };
         if !is_valid && pause == PAUSE_MAX && client::should_log("server token") {

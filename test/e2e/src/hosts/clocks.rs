@@ -11,7 +11,7 @@ use super::Host;
 use super::application::pod_processes;
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
-use crate::cluster::binary;
+use crate::host::binary;
 use crate::kubectl::eventually;
 
 const LIMIT: Duration = Duration::from_secs(90);

@@ -17,7 +17,7 @@ use super::installing::pack_program;
 use super::scenarios::explained;
 use super::together::step;
 use super::{Host, sshd, traffic};
-use crate::cluster::binary;
+use crate::host::binary;
 use crate::host::{EVICTION, shell, work_dir};
 use crate::kubectl::{Kubectl, eventually};
 

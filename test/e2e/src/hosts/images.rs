@@ -9,7 +9,7 @@ use super::Host;
 use super::registry::{Image, PASSWORD, Registry, USER};
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
-use crate::cluster::binary;
+use crate::host::binary;
 use crate::host::shell;
 use crate::kubectl::{Kubectl, eventually};
 

@@ -12,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use super::Host;
 use super::scenarios::{explained, wait_nodes};
 use super::together::step;
-use crate::cluster::binary;
+use crate::host::binary;
 use crate::host::repository;
 use crate::kubectl::eventually;
 

@@ -10,7 +10,7 @@ use super::Host;
 use super::clocks::FakeClock;
 use super::scenarios::{explained, wait_nodes};
 use super::together::step;
-use crate::cluster::binary;
+use crate::host::binary;
 use crate::kubectl::{Kubectl, eventually};
 
 const LIMIT: Duration = Duration::from_secs(60);

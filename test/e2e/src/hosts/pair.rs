@@ -9,8 +9,8 @@ use super::Host;
 use super::scenarios::{explained, wait_nodes};
 use super::trio::{self, Trio};
 use crate::families::{Families, at};
+use crate::kube_clients::unpooled_client;
 use crate::kubectl::Kubectl;
-use crate::scenarios::unpooled_client;
 use crate::{conformance_client, host, refusals};
 
 /// The argument that runs the conformance tests.

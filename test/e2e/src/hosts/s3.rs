@@ -62,6 +62,6 @@ pub fn start() -> anyhow::Result<(Outside, String)> {
 /// Creates a recovery key in the run's folder. Returns its path, and the line of `config.yaml` for it.
 pub fn recovery_key(name: &str) -> anyhow::Result<(String, String)> {
     let file = host::work_dir().join(name).display().to_string();
-    let line = shell(&format!("{} snapshot keygen {file}", crate::cluster::binary().display()))?;
+    let line = shell(&format!("{} snapshot keygen {file}", crate::host::binary().display()))?;
     Ok((file, line))
 }

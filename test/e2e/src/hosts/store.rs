@@ -72,7 +72,7 @@ fn same(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
 
 fn status(host: &Host) -> anyhow::Result<Value> {
     // The command prints its output even when it exits with 1 because of a problem.
-    let output = host.command(&crate::cluster::binary()).args(["store", "status", "-o", "json"]).output()?;
+    let output = host.command(&crate::host::binary()).args(["store", "status", "-o", "json"]).output()?;
     serde_json::from_slice(&output.stdout).context("store status prints JSON")
 }
 

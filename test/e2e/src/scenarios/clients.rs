@@ -5,31 +5,15 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
-use hyper::header::{CONNECTION, HeaderValue};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, AttachParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
-use kube::client::ClientBuilder;
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
-use tower::util::MapRequestLayer;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::host;
-
-/// Creates a kube-rs client as its documentation describes.
-pub async fn kube_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
-    Ok(kube::Client::try_from(kube_config(kubeconfig).await?)?)
-}
-
-/// Returns the configuration for such a client.
-pub async fn kube_config(kubeconfig: &Path) -> anyhow::Result<kube::Config> {
-    // Fails if an earlier call has installed the provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let config = Kubeconfig::read_from(kubeconfig)?;
-    Ok(kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?)
-}
+use crate::kube_clients::kube_client;
 
 pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "clients", |cluster| {
@@ -130,25 +114,4 @@ fn python(kubeconfig: &Path) -> anyhow::Result<()> {
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(String::from_utf8_lossy(&output.stdout).contains("python ok"), "{error}");
     Ok(())
-}
-
-/// A client that returns refusals to the conformance tests instead of retrying.
-pub async fn conformance_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
-    Ok(kube::Client::try_from(without_retries(kubeconfig).await?)?)
-}
-
-/// The same with a new connection for each request, so that a balancer sends each to another server.
-pub async fn unpooled_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
-    let close = MapRequestLayer::new(|mut request: hyper::Request<kube::client::Body>| {
-        // A request for a WebSocket has this header already.
-        request.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
-        request
-    });
-    Ok(ClientBuilder::try_from(without_retries(kubeconfig).await?)?.with_layer(&close).build())
-}
-
-async fn without_retries(kubeconfig: &Path) -> anyhow::Result<kube::Config> {
-    let mut config = kube_config(kubeconfig).await?;
-    config.default_retry = false;
-    Ok(config)
 }

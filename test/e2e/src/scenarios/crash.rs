@@ -9,9 +9,9 @@ use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ListParams, ObjectMeta, PostParams};
 
-use super::clients::kube_client;
 use super::in_namespace;
 use crate::cluster::Cluster;
+use crate::kube_clients::kube_client;
 use crate::kubectl::eventually;
 
 const ROUNDS: usize = 20;

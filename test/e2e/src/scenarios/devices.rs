@@ -8,8 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::in_namespace;
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
 use crate::host;
+use crate::host::binary;
 use crate::kubectl::Kubectl;
 
 const LIMIT: Duration = Duration::from_secs(60);

@@ -26,7 +26,6 @@ mod wrong;
 
 use std::time::Duration;
 
-pub use self::clients::{conformance_client, kube_client, unpooled_client};
 use crate::cluster::Cluster;
 
 pub type Scenario = fn(&mut Cluster) -> anyhow::Result<()>;

@@ -17,10 +17,10 @@ use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::json;
 
-use super::clients::kube_client;
 use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::host;
+use crate::kube_clients::kube_client;
 use crate::kubectl::Kubectl;
 
 const LIMIT: Duration = Duration::from_secs(60);

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::process::{Child, Command, Stdio};
 
 use super::in_namespace;
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
 use crate::host;
+use crate::host::binary;
 
 pub fn loops(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.terminate()?;

@@ -4,8 +4,9 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
 use crate::host;
+use crate::host::binary;
 
 /// Runs the binary and returns its exit code and standard error.
 fn coracle(arguments: &[&str]) -> anyhow::Result<(Option<i32>, String)> {

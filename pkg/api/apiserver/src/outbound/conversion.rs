@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
 use super::Outbound;
-use crate::state::lanes;
+use crate::lanes;
 
 /// Upstream's timeout for a response.
 const SECONDS: u64 = 30;

@@ -23,8 +23,8 @@ use crate::http::body::{REQUEST_BODY_MAX, RequestBody};
 use crate::http::path::RequestInfo;
 use crate::http::query::Query;
 use crate::http::respond::Response;
+use crate::lanes::{RequestKind, SLOW_LANE};
 use crate::state::Context;
-use crate::state::lanes::{RequestKind, SLOW_LANE};
 
 /// From this weight on, a request takes milliseconds.
 const HEAVY: usize = 1 << 20;

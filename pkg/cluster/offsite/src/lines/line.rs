@@ -2,53 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::str::FromStr;
 
 use backup::Header;
 use backup::lineage::Start;
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
 
-use crate::Error;
+use crate::line_id::Id;
 
 /// Two machines whose clocks seem closer than this count as agreeing: an upload can take as long.
 const SKEW_MIN: i64 = 30;
 /// A line must be this many seconds long to show whether the bucket's times are those of the uploads.
 const SPAN_MIN: i64 = 10;
-
-/// The ID of a line's cluster, as in the name of its folder below `log`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub struct Id(pub u64);
-
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
-
-impl FromStr for Id {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-        id.map(Self).ok_or_else(|| Error::Settings("not an ID from `coracle snapshot lines`".to_owned()))
-    }
-}
-
-impl From<Id> for String {
-    fn from(id: Id) -> Self {
-        id.to_string()
-    }
-}
-
-impl TryFrom<String> for Id {
-    type Error = Error;
-
-    fn try_from(text: String) -> Result<Self, Error> {
-        text.parse()
-    }
-}
 
 /// A snapshot or a segment.
 pub(crate) struct Trace<'a> {

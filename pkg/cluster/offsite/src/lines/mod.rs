@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use backup::lineage::Replaced;
 use jiff::Timestamp;
 
+pub use self::line::Line;
 pub(crate) use self::line::Trace;
-pub use self::line::{Id, Line};
 use crate::Error;
+pub use crate::line_id::{Id, NotAnId};
 
 pub struct Lines {
     /// The bucket's folder, for messages.

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::ledger::NAMESPACE;
 use super::machines::wait_until_ready;
 use super::{LIMIT, SPARE, Year};
-use crate::cluster::built_binary;
+use crate::host::built_binary;
 
 const KEPT: &str = "/var/lib/coracle/drilled";
 

@@ -1,0 +1,36 @@
+//! Tells without the recovery key whether an object is still the one that was uploaded.
+//!
+//! A listing has each object's size and ETag, so the usual case needs no further request. An object with another ETag,
+//! as in a copy of the bucket, is downloaded once and compared with its SHA-256.
+
+use crate::checksum::Checksum;
+use crate::objects::Object;
+use crate::{Bucket, Error};
+
+impl Bucket {
+    pub(crate) fn damaged(&self, object: &Object, why: impl ToString) -> Error {
+        Error::Damaged { location: self.location(&object.name), why: why.to_string() }
+    }
+
+    pub(crate) fn compare_size(&self, object: &Object, size: u64) -> Result<(), Error> {
+        match object.size == size {
+            true => Ok(()),
+            false => Err(self.damaged(object, format!("it has {} bytes instead of {size}", object.size))),
+        }
+    }
+
+    /// With `rereads`, it downloads the object even if the listing shows no change.
+    pub(crate) async fn verify(&self, object: &Object, checksum: &Checksum, rereads: bool) -> Result<(), Error> {
+        self.compare_size(object, checksum.size)?;
+        let has_same_etag = object.etag.as_deref().is_some_and(|etag| checksum.has_etag(etag));
+        if !rereads && self.memory.is_intact.get(object).unwrap_or(has_same_etag) {
+            return Ok(());
+        }
+        let outcome = self.hash(&object.name).await.and_then(|hash| match checksum.matches(hash) {
+            true => Ok(()),
+            false => Err(self.damaged(object, "it does not match its checksum")),
+        });
+        self.memory.is_intact.set(object, outcome.is_ok());
+        outcome
+    }
+}
