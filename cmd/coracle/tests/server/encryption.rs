@@ -100,6 +100,8 @@ async fn the_secrets_of_a_release_are_encrypted_and_survive_kills_during_rotatio
         rotating.kill().and_then(|()| rotating.wait()).unwrap();
         server = Server::start(folder, &data);
         assert_eq!(all_data(&server.client(folder).await).await, before, "killed after {rewritten}");
+        // Otherwise the next rotation would only finish this one, and rewrite fewer Secrets.
+        run(folder, &["secrets-encrypt", "enable"]);
     }
     run(folder, &["secrets-encrypt", "rotate-keys"]);
     assert!(run(folder, &["secrets-encrypt", "status"]).contains("32 of 32"));
