@@ -174,6 +174,8 @@ fn unchanged(hosts: &[Host]) -> anyhow::Result<()> {
 
 fn upgrade(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     eventually(LIMIT, || traffic::ask(LOAD_BALANCER_IP, 80).and_then(|_| traffic::ask(VIP, 80)))?;
+    let pods = || hosts.iter().flat_map(application::pod_processes).collect::<Vec<_>>();
+    let before = pods();
     let is_done = AtomicBool::new(false);
     let load = |ask: &dyn Fn() -> anyhow::Result<String>| {
         let (mut count, mut failures) = (0, Vec::new());
@@ -201,6 +203,7 @@ fn upgrade(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     });
     let said = said?;
     println!("{said}");
+    ensure!(!before.is_empty() && pods() == before, "pods have restarted: {before:?} became {:?}", pods());
     ensure!(failures.is_empty(), "{failures:?}");
     let steps: Vec<&str> = said.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
     let expected = [vec!["saved"], ["restarting", "ready"].repeat(hosts.len())].concat();
