@@ -78,6 +78,7 @@ impl Year<'_> {
             Event::Save => self.save(),
             Event::RotateSecretKeys => self.rotate_secret_keys(),
             Event::RotateCertificates => self.rotate_certificates(),
+            Event::RotateToken => self.coracle("token rotate").map(drop),
             Event::RestoreLatest => self.restore_latest(),
             Event::RestoreMoment => self.restore_moment(),
             Event::RestoreSnapshot => self.restore_snapshot(),
@@ -124,8 +125,11 @@ impl Year<'_> {
         Ok(())
     }
 
+    /// On each server in turn: the store's leader and its followers erase their logs in different ways.
     fn rotate_secret_keys(&mut self) -> anyhow::Result<()> {
-        self.coracle("secrets-encrypt rotate-keys")?;
+        for server in &self.hosts[..SERVERS] {
+            server.coracle("secrets-encrypt rotate-keys")?;
+        }
         let status = self.coracle("secrets-encrypt status")?;
         ensure!(status.contains("All Secrets are encrypted"), "{status}");
         Ok(())

@@ -9,6 +9,7 @@ pub enum Event {
     Save,
     RotateSecretKeys,
     RotateCertificates,
+    RotateToken,
     /// All servers are lost.
     RestoreLatest,
     /// A mistake is undone.
@@ -24,10 +25,11 @@ pub enum Event {
     SecondLine,
 }
 
-const ALL: [Event; 11] = [
+const ALL: [Event; 12] = [
     Event::Save,
     Event::RotateSecretKeys,
     Event::RotateCertificates,
+    Event::RotateToken,
     Event::RestoreLatest,
     Event::RestoreMoment,
     Event::RestoreSnapshot,
