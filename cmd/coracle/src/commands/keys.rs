@@ -23,7 +23,12 @@ pub async fn certificate(command: CertificateCommand) -> anyhow::Result<()> {
     let (admin, operation) = match command {
         CertificateCommand::Check(admin) => return check(report(&admin).await?),
         CertificateCommand::Rotate(admin) => (admin, Operation::RotateCertificates),
-        CertificateCommand::RotateCa { admin, force } => (admin, Operation::RotateAuthorities { force }),
+        CertificateCommand::RotateCa { admin, force } => {
+            perform(&admin, Operation::RotateAuthorities { force }).await?;
+            println!("Old kubeconfigs no longer work: copy the new one and server/token to wherever you keep them.");
+            println!("Then run `coracle snapshot save`, because an older snapshot brings the old authorities back.");
+            return Ok(());
+        }
         CertificateCommand::RevokeAdmin(admin) => (admin, Operation::RevokeAdmin),
         CertificateCommand::RotateServiceAccountKey(admin) => (admin, Operation::RotateServiceAccountKey),
         CertificateCommand::RetireServiceAccountKeys(admin) => (admin, Operation::RetireServiceAccountKeys),

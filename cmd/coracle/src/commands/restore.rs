@@ -48,14 +48,16 @@ pub fn restore_archive(
 ) -> anyhow::Result<()> {
     let header = archive.header.clone();
     println!("Restoring {}, saved {} on {:?}.", path.display(), format_time(header.created), header.node);
-    steps.done(&format!("checked the snapshot, {} objects at revision {}", header.objects, header.revision));
+    steps.done(&format!("checked the data of revision {}", header.revision));
     let now = SystemClock.wall().as_secs();
     let restored = restore::restore((path, archive), replaces, data_dir, now, &mut |what| steps.done(&what))?;
     let aside = describe_aside(restored.aside.as_ref());
     steps.done(&format!("put it into {}{aside}", data_dir.join("server").display()));
     steps.end();
     println!("Now start the server as usual: coracle server{}", unusual_flags(&header.settings));
-    println!("Agents find it at its old address; if that has changed, start them with --server https://THIS:6443.");
+    println!(
+        "Agents look for the former servers. If this machine has a new address, give them --server https://THIS:6443."
+    );
     println!(
         "Other servers join again with that flag, --token and --resync. Stop those that still run: they do not notice the"
     );

@@ -105,9 +105,12 @@ fn print(report: &Report, kept: Option<&Path>) {
     report.notes.iter().for_each(|note| eprintln!("note: {note}"));
     let Report { revision, objects, time: Some(time), .. } = report else { return };
     let age = jiff::SignedDuration::from_secs(report.age_seconds.cast_signed());
-    println!("Restored {objects} objects at revision {revision}: the state of {time}, {age:#} ago.");
+    let result = format!("{objects} objects at revision {revision}: the state of {time}, {age:#} ago");
     if report.ok {
+        println!("Restored {result}.");
         println!("The store opens, all objects parse, and all Secrets decrypt. A restore would work.");
+    } else {
+        println!("The drill failed. It could read {result}.");
     }
     if let Some(folder) = kept {
         println!("The data is in {}. It has the cluster's keys.", folder.display());

@@ -83,7 +83,7 @@ async fn read_moment(source: &SourceOptions, findings: &mut Findings) -> anyhow:
     let fetched = moment::fetch(&bucket, &source.recovery_key()?, wanted, findings, progress).await;
     bar.finish_and_clear();
     let Fetched { archive, replaces } = fetched?;
-    Ok(Source { path: bucket.location("log").into(), archive, replaces: Some(replaces) })
+    Ok(Source { path: bucket.location("").into(), archive, replaces: Some(replaces) })
 }
 
 /// The file may be a download from the bucket, which is still encrypted.
