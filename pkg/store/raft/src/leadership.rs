@@ -16,12 +16,12 @@ const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
 /// Keeps the value of `leads` right until the member stops.
 pub(crate) async fn follow(core: Arc<Core>, leads: watch::Sender<bool>) {
     let mut office = core.raft.server_metrics();
+    // These metrics change with every write, so only an unconfirmed leader follows them.
+    let mut answers = core.raft.metrics();
     loop {
         let left = core.time_left();
         let is_leader = left.is_some_and(|left| !left.is_zero());
         leads.send_if_modified(|value| std::mem::replace(value, is_leader) != is_leader);
-        // These metrics change with every write, so only an unconfirmed leader follows them.
-        let mut answers = core.raft.metrics();
         let changed = tokio::select! {
             changed = office.changed() => changed.is_ok(),
             () = sleep(left.unwrap_or_default()), if is_leader => true,

@@ -39,3 +39,19 @@ async fn a_single_member_leads_from_the_start() {
     assert!(*node.leadership().borrow());
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_without_a_majority_waits_without_spinning() {
+    let cluster = Cluster::of(3).await;
+    let old = cluster.leader().await;
+    let mut leads = cluster.nodes[&old].leadership();
+    becomes(&mut leads, true).await;
+    cluster.net.split(&[old], &(1..=3).filter(|id| *id != old).collect::<Vec<_>>());
+    becomes(&mut leads, false).await;
+
+    // A loop that never waits returns only when it has used up the task's budget.
+    let following = crate::leadership::follow(cluster.nodes[&old].core.clone(), watch::channel(false).0);
+    assert!(futures::poll!(std::pin::pin!(following)).is_pending());
+    assert!(tokio::task::coop::has_budget_remaining());
+    cluster.stop().await;
+}
