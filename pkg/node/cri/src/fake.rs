@@ -6,16 +6,20 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use crate::service::{EventStream, ExecOutput, ImageService, Result, RuntimeService};
 use crate::{Error, Event, EventKind, v1};
+
+/// How long a question to a fake that hangs waits.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The fake runtime. Its timestamps start at the current time and grow with every change, so that the order is visible.
 #[derive(Debug)]
 pub struct Fake {
     state: Mutex<State>,
     events: broadcast::Sender<Event>,
+    hangs: watch::Sender<bool>,
     /// Containers wait for this lock to start.
     pub starts: tokio::sync::Mutex<()>,
 }
@@ -35,7 +39,12 @@ struct State {
 
 impl Default for Fake {
     fn default() -> Self {
-        Self { state: Mutex::default(), events: broadcast::channel(1024).0, starts: tokio::sync::Mutex::default() }
+        Self {
+            state: Mutex::default(),
+            events: broadcast::channel(1024).0,
+            hangs: watch::Sender::default(),
+            starts: tokio::sync::Mutex::default(),
+        }
     }
 }
 
@@ -52,6 +61,17 @@ impl Fake {
     /// Makes the next `times` calls named `call` fail.
     pub fn fail(&self, call: &str, times: u32) {
         self.state.lock().failures.insert(call.to_owned(), times);
+    }
+
+    /// Lets lists and questions about the runtime itself wait, until this is undone or their time is up.
+    pub fn set_hanging(&self, hangs: bool) {
+        self.hangs.send_replace(hangs);
+    }
+
+    async fn answering(&self) -> Result<()> {
+        let mut hangs = self.hangs.subscribe();
+        let answers = tokio::time::timeout(TIMEOUT, hangs.wait_for(|hangs| !hangs)).await;
+        answers.map(drop).map_err(|_| Error::DeadlineExceeded(TIMEOUT))
     }
 
     /// Sets the result of executing `command` (words joined by spaces). Unknown commands return exit code 0.
@@ -158,6 +178,7 @@ fn not_found(id: &str) -> Error {
 #[async_trait]
 impl RuntimeService for Fake {
     async fn version(&self) -> Result<v1::VersionResponse> {
+        self.answering().await?;
         Ok(v1::VersionResponse {
             version: "0.1.0".into(),
             runtime_name: "fake".into(),
@@ -167,6 +188,7 @@ impl RuntimeService for Fake {
     }
 
     async fn status(&self) -> Result<v1::StatusResponse> {
+        self.answering().await?;
         self.record("status", "")?;
         let ready = |name: &str| v1::RuntimeCondition { r#type: name.into(), status: true, ..Default::default() };
         let status = v1::RuntimeStatus { conditions: vec![ready("RuntimeReady"), ready("NetworkReady")] };
@@ -218,6 +240,7 @@ impl RuntimeService for Fake {
     }
 
     async fn list_pod_sandboxes(&self, filter: Option<v1::PodSandboxFilter>) -> Result<Vec<v1::PodSandbox>> {
+        self.answering().await?;
         let wanted = filter.unwrap_or_default().label_selector;
         let state = self.state.lock();
         let matching = state.sandboxes.values().filter(|s| wanted.iter().all(|(k, v)| s.labels.get(k) == Some(v)));
@@ -284,6 +307,7 @@ impl RuntimeService for Fake {
     }
 
     async fn list_containers(&self, filter: Option<v1::ContainerFilter>) -> Result<Vec<v1::Container>> {
+        self.answering().await?;
         let wanted = filter.unwrap_or_default().label_selector;
         let state = self.state.lock();
         let all = state.containers.values();
@@ -374,6 +398,7 @@ impl RuntimeService for Fake {
 #[async_trait]
 impl ImageService for Fake {
     async fn list_images(&self) -> Result<Vec<v1::Image>> {
+        self.answering().await?;
         let image = |name: &String| v1::Image { id: name.clone(), repo_tags: vec![name.clone()], ..Default::default() };
         Ok(self.state.lock().images.iter().map(image).collect())
     }
@@ -401,6 +426,7 @@ impl ImageService for Fake {
     }
 
     async fn image_fs_info(&self) -> Result<Vec<v1::FilesystemUsage>> {
+        self.answering().await?;
         Ok(Vec::new())
     }
 }

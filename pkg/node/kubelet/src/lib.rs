@@ -166,6 +166,7 @@ fn build(
         .with(volumes::Csi::new(&csi, folders.clone()));
     let peers = config.image_peers.clone().zip(config.containerd.clone());
     let sources = images::Sources { providers: config.credential_providers.clone(), peers };
+    let statuses = status::manager::Statuses::new(server, shutdown.clone());
     let kubelet = Arc::new(kubelet::Kubelet {
         images: images::Images::new(images, &config.root_dir, sources),
         cpu_manager: cpu_manager::CpuManager::open(
@@ -183,8 +184,8 @@ fn build(
         devices: Arc::new(devices::Devices::open(&config.root_dir)),
         claims: Arc::new(claims::Claims::open(&config.root_dir, config.client.clone())),
         tokens: volumes::tokens::Tokens::new(config.client.clone()),
-        probes: probes::Probes::new(runtime.clone(), events.clone(), node_ip),
-        statuses: status::manager::Statuses::new(server, shutdown.clone()),
+        probes: probes::Probes::new(runtime.clone(), statuses.clone(), events.clone(), node_ip),
+        statuses,
         pleg: Arc::new(pleg::Pleg::default()),
         crash_backoff: backoff::Backoff::kubernetes(),
         allocations: resize::Allocations::default(),

@@ -2,6 +2,8 @@
 //! status.
 
 mod error;
+#[cfg(test)]
+mod hung_runtime_tests;
 mod kill;
 mod lifecycle;
 mod resize;
@@ -216,28 +218,32 @@ impl Worker {
 
     /// Computes the status and queues it for sending.
     fn report(&mut self, pod: &Arc<Pod>, terminating: bool, finished: bool) {
-        let probes = self.kubelet.probes.results(pod.uid());
         let devices = self.kubelet.device_health(pod);
-        let inputs = crate::status::Inputs {
-            runtime: &self.runtime,
-            probes: &probes,
-            waiting: &self.waiting,
-            given: &self.given,
-            resize: &self.resize,
-            failure: self.failure.as_ref(),
-            rejected: self.failure.is_some() && !self.admitted && self.runtime.sandboxes.is_empty(),
-            node_ips: &self.kubelet.config.node_ips,
-            recursive_read_only: self.recursive_read_only,
-            devices: &devices,
-            old: &self.status,
-            terminating,
-            finished,
-            now: Timestamp::now(),
-        };
-        let status = crate::status::generate(pod, &inputs);
+        let status = self.kubelet.probes.with_results(pod.uid(), |probes| {
+            // Readiness probes may have changed it since the last report.
+            let queued = self.kubelet.statuses.get(pod.uid());
+            let inputs = crate::status::Inputs {
+                runtime: &self.runtime,
+                probes,
+                waiting: &self.waiting,
+                given: &self.given,
+                resize: &self.resize,
+                failure: self.failure.as_ref(),
+                rejected: self.failure.is_some() && !self.admitted && self.runtime.sandboxes.is_empty(),
+                node_ips: &self.kubelet.config.node_ips,
+                recursive_read_only: self.recursive_read_only,
+                devices: &devices,
+                old: queued.as_ref().unwrap_or(&self.status),
+                terminating,
+                finished,
+                now: Timestamp::now(),
+            };
+            let status = crate::status::generate(pod, &inputs);
+            self.kubelet.statuses.set(pod, status.clone());
+            status
+        });
         crate::metrics::count_terminations(&self.status, &status);
         crate::metrics::measure_start(&self.status, &status);
         self.status = status;
-        self.kubelet.statuses.set(pod, self.status.clone());
     }
 }

@@ -24,12 +24,14 @@ pub struct Known {
 pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
     let config = &kubelet.config;
     let machine = &kubelet.machine;
-    let version = kubelet
-        .answers
-        .version
-        .get(kubelet.runtime.version())
-        .await
-        .map(|v| format!("{}://{}", v.runtime_name, v.runtime_version));
+    // All at once, so that a runtime that hangs costs one timeout.
+    let (runtime, version, images, shortages) = tokio::join!(
+        kubelet.runtime.status(),
+        kubelet.answers.version.get(kubelet.runtime.version()),
+        images(kubelet),
+        eviction::measure(kubelet),
+    );
+    let version = version.map(|v| format!("{}://{}", v.runtime_name, v.runtime_version));
     let mut addresses: Vec<api::NodeAddress> = config
         .node_ips
         .iter()
@@ -38,19 +40,18 @@ pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
     addresses.extend(config.other_addresses.iter().cloned());
     addresses.push(api::NodeAddress { type_: "Hostname".to_owned(), address: config.node_name.clone() });
     let git_version = component_base::version::git_version();
-    let runtime = kubelet.runtime.status().await;
     let (features, runtime_handlers) = runtime.as_ref().map(abilities).unwrap_or_default();
     api::NodeStatus {
         addresses: Some(addresses),
         capacity: Some(quantities(machine.capacity(), kubelet, |(name, all, _)| (name, all))),
         allocatable: Some(quantities(config.allocatable(machine), kubelet, |(name, _, healthy)| (name, healthy))),
-        conditions: Some(conditions(kubelet, known, runtime).await),
+        conditions: Some(conditions(kubelet, known, runtime, &shortages.conditions)),
         daemon_endpoints: config.server.as_ref().map(|server| api::NodeDaemonEndpoints {
             kubelet_endpoint: Some(api::DaemonEndpoint { port: i32::from(server.port) }),
         }),
         declared_features: Some(apimachinery::node_features::ALL.map(str::to_owned).to_vec()),
         features,
-        images: Some(images(kubelet).await),
+        images: Some(images),
         node_info: Some(api::NodeSystemInfo {
             architecture: component_base::version::architecture().to_owned(),
             boot_id: machine.boot_id.clone(),
@@ -130,13 +131,13 @@ async fn images(kubelet: &Kubelet) -> Vec<api::ContainerImage> {
 /// (type, status, reason, message)
 type Verdict = (&'static str, bool, &'static str, String);
 
-async fn conditions(
-    kubelet: &Arc<Kubelet>,
+fn conditions(
+    kubelet: &Kubelet,
     known: &Known,
     runtime: Result<v1::StatusResponse, cri::Error>,
+    shortages: &[&str],
 ) -> Vec<api::NodeCondition> {
-    let verdict = eviction::measure(kubelet).await;
-    let short_of = |condition: &str| verdict.conditions.contains(&condition);
+    let short_of = |condition: &str| shortages.contains(&condition);
     let pressure = |kind, on, name: &'static str, bad: &'static str, good: &str, text: &str| -> Verdict {
         if on { (kind, true, bad, format!("kubelet has {text}")) } else { (kind, false, name, good.to_owned()) }
     };
@@ -215,6 +216,19 @@ fn runtime_problems(conditions: &[v1::RuntimeCondition]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::worker::tests::Bench;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_runtime_that_hangs_makes_the_node_not_ready_after_one_timeout() {
+        let bench = Bench::new();
+        for (hangs, expected, takes) in [(true, "False", cri::fake::TIMEOUT), (false, "True", Default::default())] {
+            bench.fake.set_hanging(hangs);
+            let begun = tokio::time::Instant::now();
+            let conditions = compute(&bench.kubelet, &Known::default()).await.conditions.expect("conditions");
+            let ready = conditions.iter().find(|condition| condition.type_ == "Ready").expect("Ready");
+            assert_eq!((ready.status.as_str(), begun.elapsed().as_secs()), (expected, takes.as_secs()));
+        }
+    }
 
     #[test]
     fn only_the_runtime_and_its_network_decide_on_readiness() {

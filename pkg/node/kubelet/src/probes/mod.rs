@@ -22,6 +22,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::actions::{ProbeResults, Probed};
 use crate::runtime::{ContainerStatus, PodRuntimeStatus, State};
+use crate::status::manager::Statuses;
+use crate::status::readiness;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
@@ -70,6 +72,7 @@ struct PodProbes {
 /// The probes of all pods.
 pub struct Probes {
     runtime: Arc<dyn RuntimeService>,
+    statuses: Arc<Statuses>,
     events: Events,
     /// The address for probing pods on the host network.
     node_ip: String,
@@ -77,12 +80,22 @@ pub struct Probes {
 }
 
 impl Probes {
-    pub fn new(runtime: Arc<dyn RuntimeService>, events: Events, node_ip: String) -> Arc<Self> {
-        Arc::new(Self { runtime, events, node_ip, pods: Mutex::default() })
+    pub fn new(
+        runtime: Arc<dyn RuntimeService>,
+        statuses: Arc<Statuses>,
+        events: Events,
+        node_ip: String,
+    ) -> Arc<Self> {
+        Arc::new(Self { runtime, statuses, events, node_ip, pods: Mutex::default() })
     }
 
     pub fn results(&self, uid: &str) -> ProbeResults {
         self.pods.lock().get(uid).map(|p| p.results.clone()).unwrap_or_default()
+    }
+
+    /// Runs `report` while no result changes, so that its status cannot replace one with a newer verdict.
+    pub fn with_results<T>(&self, uid: &str, report: impl FnOnce(&ProbeResults) -> T) -> T {
+        report(self.pods.lock().get(uid).map_or(&ProbeResults::new(), |of_pod| &of_pod.results))
     }
 
     /// Runs probes for exactly the running containers. `changed` is notified when a result changes.
@@ -155,7 +168,8 @@ impl Probes {
         self.pods.lock().remove(uid);
     }
 
-    /// Stores a result; returns whether it is new.
+    /// Stores a result; returns whether it is new. Readiness goes into the pod's status from here, because the worker may
+    /// be waiting for the runtime.
     fn set(&self, uid: &str, id: &str, kind: Kind, result: bool) -> bool {
         let mut pods = self.pods.lock();
         let Some(of_pod) = pods.get_mut(uid) else {
@@ -164,6 +178,9 @@ impl Probes {
         let slot = kind.slot(of_pod.results.entry(id.to_owned()).or_default());
         let changed = *slot != Some(result);
         *slot = Some(result);
+        if changed && kind == Kind::Readiness {
+            self.statuses.amend(uid, |pod, status| readiness::set(pod, status, id, result, jiff::Timestamp::now()));
+        }
         changed
     }
 }

@@ -1,7 +1,8 @@
 //! Computes the pod conditions that the kubelet owns. Conditions of others (the scheduler, readiness gates,
 //! DisruptionTarget set through the API) are preserved.
 
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 
@@ -45,7 +46,7 @@ pub fn compute(
     let has_ended = matches!(phase, Phase::Succeeded | Phase::Failed);
     let sandbox = (inputs.runtime.ready_sandbox().is_some() && !has_ended, "", String::new());
     let containers = containers_ready(pod, phase, init, main);
-    let ready = ready(pod, phase, &containers, &current_conditions(pod, &old));
+    let ready = ready(pod, &containers, &current_conditions(pod, &old));
     let ours = [
         ("PodReadyToStartContainers", sandbox),
         ("Initialized", initialized(pod, phase, init, main)),
@@ -57,20 +58,33 @@ pub fn compute(
         .chain(restarting(pod, inputs).map(|verdict| (RESTARTING, verdict)))
         .chain(resizing(inputs.resize))
         .map(|(kind, verdict)| {
-            condition(kind, verdict, old.iter().find(|c| c.type_ == kind), pod.metadata.generation, inputs)
+            condition(kind, verdict, old.iter().find(|c| c.type_ == kind), pod.metadata.generation, inputs.now)
         })
         .collect();
     if let Some(failure) = inputs.failure.filter(|failure| failure.is_disruption) {
         let verdict = (true, BY_KUBELET, failure.message.clone());
         let before = old.iter().find(|c| c.type_ == DISRUPTION);
-        all.push(condition(DISRUPTION, verdict, before, pod.metadata.generation, inputs));
+        all.push(condition(DISRUPTION, verdict, before, pod.metadata.generation, inputs.now));
     }
     let ours: Vec<String> = all.iter().map(|c| c.type_.clone()).collect();
     let (scheduled, foreign): (Vec<_>, Vec<_>) =
         current_conditions(pod, &old).into_iter().partition(|c| c.type_ == SCHEDULED);
     all.extend(foreign.into_iter().filter(|c| !ours.contains(&c.type_) && !PASSING.contains(&c.type_.as_str())));
-    all.push(condition(SCHEDULED, good(), scheduled.first(), pod.metadata.generation, inputs));
+    all.push(condition(SCHEDULED, good(), scheduled.first(), pod.metadata.generation, inputs.now));
     all
+}
+
+/// Makes `Ready` and `ContainersReady` of a pod that has not ended follow the containers in its status.
+pub fn follow_containers(pod: &Pod, status: &mut PodStatus, now: Timestamp) {
+    let init = status.init_container_statuses.as_deref().unwrap_or_default();
+    let containers =
+        containers_ready(pod, Phase::Running, init, status.container_statuses.as_deref().unwrap_or_default());
+    let all = status.conditions.as_deref_mut().unwrap_or_default();
+    for (kind, verdict) in [("Ready", ready(pod, &containers, all)), ("ContainersReady", containers)] {
+        if let Some(old) = all.iter_mut().find(|condition| condition.type_ == kind) {
+            *old = condition(kind, verdict, Some(old), pod.metadata.generation, now);
+        }
+    }
 }
 
 fn resizing(resize: &Progress) -> impl Iterator<Item = (&'static str, Verdict)> {
@@ -104,7 +118,7 @@ fn condition(
     (status, reason, message): Verdict,
     old: Option<&PodCondition>,
     generation: Option<i64>,
-    inputs: &Inputs<'_>,
+    now: Timestamp,
 ) -> PodCondition {
     let status = if status { "True" } else { "False" };
     let unchanged = old.filter(|o| o.status == status).and_then(|o| o.last_transition_time.clone());
@@ -114,7 +128,7 @@ fn condition(
         status: status.to_owned(),
         reason: text(reason),
         message: text(&message),
-        last_transition_time: unchanged.or(Some(Time(inputs.now))),
+        last_transition_time: unchanged.or(Some(Time(now))),
         last_probe_time: None,
         observed_generation: generation,
     }
@@ -168,7 +182,7 @@ fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[C
 }
 
 /// A pod is ready if all containers are, and the conditions of all readiness gates are true.
-fn ready(pod: &Pod, _phase: Phase, containers: &Verdict, conditions: &[PodCondition]) -> Verdict {
+fn ready(pod: &Pod, containers: &Verdict, conditions: &[PodCondition]) -> Verdict {
     if !containers.0 {
         return containers.clone();
     }

@@ -84,6 +84,17 @@ impl Statuses {
         entries.insert(pod.uid().to_owned(), Entry { wanted, settled, _reporter: reporter });
     }
 
+    /// Changes the last status, if there is one. `change` returns whether it did.
+    pub fn amend(&self, uid: &str, change: impl FnOnce(&Pod, &mut PodStatus) -> bool) {
+        if let Some(entry) = self.entries.lock().get(uid) {
+            entry.wanted.send_if_modified(|wanted| {
+                let changed = change(&wanted.pod, &mut wanted.status);
+                wanted.version += u64::from(changed);
+                changed
+            });
+        }
+    }
+
     /// Compares again, because the server's copy of a pod has changed.
     pub fn observe(&self, observed: &Pod) {
         if let Some(entry) = self.entries.lock().get(local_uid(observed)) {

@@ -6,6 +6,7 @@ pub mod containers;
 pub mod manager;
 mod patch;
 pub mod phase;
+pub mod readiness;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
