@@ -16,6 +16,7 @@ mod keys;
 mod kubeconfig;
 mod local_node;
 pub mod loops;
+mod lossy_links;
 mod monitoring;
 mod open_store;
 mod quota_usage;
@@ -43,6 +44,7 @@ use crate::flags::ServerOptions;
 use crate::server::admit_servers::KeysApi;
 use crate::server::authentication::Authentication;
 use crate::server::context::ServerContext;
+use crate::server::lossy_links::LossyLinks;
 use crate::server::security::Security;
 use crate::server::snapshots::SnapshotApi;
 use crate::server::virtual_addresses::VirtualAddresses;
@@ -91,8 +93,17 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     server.follow_majority();
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
     let (admin, addresses) = (clients::admin(&server), VirtualAddresses::default());
-    let running =
-        Running { context: &context, server: &server, storage: &storage, admin, keys, node: &node, addresses, stages };
+    let running = Running {
+        context: &context,
+        server: &server,
+        storage: &storage,
+        admin,
+        keys,
+        node: &node,
+        addresses,
+        links: LossyLinks::default(),
+        stages,
+    };
     let outcome = tokio::select! {
         biased;
         signal = service::wait_for_signal() => signal,
@@ -164,6 +175,7 @@ struct Running<'a> {
     keys: KeysApi,
     node: &'a LocalNode,
     addresses: VirtualAddresses,
+    links: LossyLinks,
     stages: Stages,
 }
 
@@ -193,7 +205,10 @@ impl Running<'_> {
         keys::keep_renewed(self.context, shutdown);
         memory::purge_regularly(shutdown);
         let has_routes = ingress::start(self.context, self.server, self.node, &self.stages.gateway);
-        self.addresses.start(self.context, self.server, self.storage, has_routes, &self.stages.addresses);
+        if !self.node.is_disabled("peer-checks") {
+            self.links.start(self.storage, shutdown);
+        }
+        self.addresses.start(self.context, self.server, self.storage, has_routes, &self.links, &self.stages.addresses);
         let Some(checked) = node else { return Ok(()) };
         local_node::start_role_label(&self.node.name, self.admin.clone(), shutdown);
         let clients = clients::of_node(self.server, &self.node.name);
@@ -211,7 +226,7 @@ impl Running<'_> {
             ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
         }
         backups::start(snapshots, &self.context.options, self.admin.clone(), shutdown, &self.stages.archive);
-        elected_loops::start(self.context, self.server, !self.storage.is_alone(), shutdown)
+        elected_loops::start(self.context, self.server, !self.storage.is_alone(), &self.links, shutdown)
     }
 
     async fn stop(self, machine: Option<kubelet::shutdown::Settings>) {

@@ -9,6 +9,7 @@ use controller::{HostPort, LoadBalancerSettings};
 
 use crate::flags::ServerOptions;
 use crate::server::context::ServerContext;
+use crate::server::lossy_links::LossyLinks;
 use crate::server::token_signer::token_signer;
 use crate::server::{clients, loops};
 use crate::system::identity;
@@ -18,6 +19,7 @@ pub fn start(
     context: &ServerContext,
     server: &apiserver::Server,
     has_others: bool,
+    links: &LossyLinks,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let options = &context.options;
@@ -31,8 +33,10 @@ pub fn start(
             timings: Timings::default(),
             configuration: options.scheduler_config.clone().unwrap_or_default(),
         };
+        let links = links.clone();
         let start = move |timings, stop: &Shutdown| {
-            vec![loops::start_scheduler(scheduler::Config { timings, ..config.clone() }, stop)]
+            let config = scheduler::Config { timings, ..config.clone() };
+            vec![links.run_elected(stop, move |term| loops::start_scheduler(config.clone(), term))]
         };
         lease_timings::run_loops(admin.clone(), has_others, apiserver::SERVER_LEASES, shutdown, start);
     }
@@ -52,8 +56,13 @@ pub fn start(
             load_balancer: load_balancer(options),
         };
         let (pki, names) = (context.pki.clone(), context.api_server_names.clone());
+        let links = links.clone();
         let start = move |timings, stop: &Shutdown| {
-            vec![stop.spawn(run_controllers(controllers.clone(), pki.clone(), names.clone(), timings, stop.clone()))]
+            let (controllers, pki, names) = (controllers.clone(), pki.clone(), names.clone());
+            let run = move |term: &Shutdown| {
+                term.spawn(run_controllers(controllers.clone(), pki.clone(), names.clone(), timings, term.clone()))
+            };
+            vec![links.run_elected(stop, run)]
         };
         lease_timings::run_loops(admin, has_others, apiserver::SERVER_LEASES, shutdown, start);
     }

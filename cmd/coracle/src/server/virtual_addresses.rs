@@ -8,6 +8,7 @@ use component_base::task::supervise_to_end;
 use join::protocol::SharedSettings;
 use join::protocol::settings::differences;
 use netlink::Netlink;
+use reachability::Judgement;
 use storage::Storage;
 use tokio::sync::watch;
 use virtual_ip::Fitness;
@@ -16,6 +17,7 @@ use crate::agent::node::LocalNode;
 use crate::flags::ServerOptions;
 use crate::server::clients;
 use crate::server::context::ServerContext;
+use crate::server::lossy_links::LossyLinks;
 
 /// Enough for a successor that has just started, and listens first.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(3);
@@ -49,6 +51,7 @@ impl VirtualAddresses {
         server: &apiserver::Server,
         storage: &Storage,
         has_routes: watch::Receiver<bool>,
+        links: &LossyLinks,
         shutdown: &Shutdown,
     ) {
         let flags = &context.options.virtual_addresses;
@@ -66,7 +69,8 @@ impl VirtualAddresses {
             interface: flags.vip_interface.clone(),
             informers: context.saved_informers("addresses", clients::admin(server), shutdown),
         };
-        let (following, stop) = (follow_fitness(self.fitness.clone(), server.clone(), has_routes), shutdown.clone());
+        let following = follow_fitness(self.fitness.clone(), server.clone(), has_routes, links.judgement());
+        let stop = shutdown.clone();
         shutdown.spawn(async move { stop.race(following).await });
         let stop = shutdown.clone();
         supervise_to_end("virtual addresses", shutdown, move || virtual_ip::run(config.clone(), stop.clone()));
@@ -82,14 +86,21 @@ impl VirtualAddresses {
     }
 }
 
-async fn follow_fitness(fitness: watch::Sender<Fitness>, server: apiserver::Server, mut routes: watch::Receiver<bool>) {
+async fn follow_fitness(
+    fitness: watch::Sender<Fitness>,
+    server: apiserver::Server,
+    mut routes: watch::Receiver<bool>,
+    mut links: watch::Receiver<Judgement>,
+) {
     let mut has_api = false;
     loop {
         let has_routes = *routes.borrow_and_update();
-        fitness.send_modify(|fitness| *fitness = Fitness { has_routes, has_api, ..*fitness });
+        let standing = links.borrow_and_update().standing;
+        fitness.send_modify(|fitness| *fitness = Fitness { has_routes, has_api, standing, ..*fitness });
         tokio::select! {
             () = server.becomes_ready(!has_api) => has_api = !has_api,
             Ok(()) = routes.changed() => {}
+            Ok(()) = links.changed() => {}
         }
     }
 }

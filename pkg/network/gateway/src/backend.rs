@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use client::ObjectKey;
 use component_helpers::services::{EndpointSlice, Service};
-use reachability::Unreachable;
+use reachability::{Quality, Unreachable};
 
 use crate::dialer::is_of_machine;
 use crate::types::PortReference;
@@ -38,7 +38,7 @@ pub struct Endpoints {
 
 impl Endpoints {
     /// The endpoint at a place of the round. The round has only the best ones: on a node that can be reached, not
-    /// `tried` yet, and on no node that was tried.
+    /// `tried` yet, behind no lossy link, and on no node that was tried.
     pub fn choose(&self, place: usize, tried: &[SocketAddr], unreachable: &Unreachable) -> Option<SocketAddr> {
         let pick = |round: &[SocketAddr]| Some(round[place.checked_rem(round.len())?]);
         if tried.is_empty() && unreachable.is_empty() {
@@ -46,7 +46,8 @@ impl Endpoints {
         }
         let flaws = |address: &SocketAddr| {
             let shares_node = tried.iter().any(|other| self.nodes.get(other) == self.nodes.get(address));
-            (self.is_on(*address, unreachable), tried.contains(address), shares_node)
+            let quality = self.quality(*address, unreachable);
+            (quality == Quality::Unreachable, tried.contains(address), quality, shares_node)
         };
         let least = self.addresses.iter().map(flaws).min()?;
         pick(&self.addresses.iter().copied().filter(|address| flaws(address) == least).collect::<Vec<_>>())
@@ -54,11 +55,12 @@ impl Endpoints {
 
     /// Whether the node of an endpoint cannot be reached, while that of another can.
     pub fn is_avoided(&self, address: SocketAddr, unreachable: &Unreachable) -> bool {
-        self.is_on(address, unreachable) && self.addresses.iter().any(|other| !self.is_on(*other, unreachable))
+        let is_lost = |address| self.quality(address, unreachable) == Quality::Unreachable;
+        is_lost(address) && self.addresses.iter().any(|other| !is_lost(*other))
     }
 
-    fn is_on(&self, address: SocketAddr, nodes: &Unreachable) -> bool {
-        !nodes.is_empty() && nodes.includes(self.nodes.get(&address).map_or("", String::as_str), address.ip())
+    fn quality(&self, address: SocketAddr, nodes: &Unreachable) -> Quality {
+        nodes.quality(self.nodes.get(&address).map_or("", String::as_str), address.ip())
     }
 }
 
@@ -206,6 +208,10 @@ mod tests {
             assert_eq!(round, expected, "{dead:?} {tried:?}");
             assert_eq!(endpoints.is_avoided(at(3), &unreachable), dead == ["b"]);
         }
+        let lossy = Unreachable::default().with_lossy(["a".to_owned()], []);
+        assert_eq!(endpoints.choose(0, &[], &lossy), Some(at(3)));
+        assert_eq!(endpoints.choose(0, &[at(3)], &lossy), Some(at(1)));
+        assert!(!endpoints.is_avoided(at(1), &lossy), "requests on their way may finish");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use component_helpers::services::{Endpoint, EndpointSlice, HintedFor};
 use families::Family;
+use reachability::Quality;
 
 use crate::node::ThisNode;
 
@@ -49,7 +50,7 @@ struct State {
     ready: bool,
     serving_terminating: bool,
     local: bool,
-    reachable: bool,
+    quality: Quality,
     node: Hint,
     zone: Hint,
 }
@@ -80,7 +81,7 @@ impl State {
         self.ready |= ready;
         self.serving_terminating |= conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false);
         self.local |= !node.name.is_empty() && endpoint.node_name == node.name;
-        self.reachable |= !node.unreachable.includes(&endpoint.node_name, address);
+        self.quality = node.unreachable.quality(&endpoint.node_name, address);
         self.node.merge(Hint::new(&endpoint.hints.for_nodes, &node.name));
         self.zone.merge(Hint::new(&endpoint.hints.for_zones, &node.zone));
     }
@@ -88,7 +89,8 @@ impl State {
 
 /// The endpoints of a port in one address family, in the cluster and on this node: the ready ones or, if there are none,
 /// those that still serve while terminating. Each list falls back separately. Hints narrow down only the first list.
-/// Endpoints on unreachable machines count only if no other one serves.
+/// Endpoints on unreachable machines count only if no other one serves, and those on lossy ones only if no better
+/// one is ready.
 pub fn choose(
     family: Family,
     slices: &[Arc<EndpointSlice>],
@@ -107,8 +109,10 @@ pub fn choose(
             }
         }
     }
-    if states.values().any(|state| state.reachable && (state.ready || state.serving_terminating)) {
-        states.retain(|_, state| state.reachable);
+    if states.values().any(|state| state.quality == Quality::Good && state.ready) {
+        states.retain(|_, state| state.quality == Quality::Good);
+    } else if states.values().any(|s| s.quality != Quality::Unreachable && (s.ready || s.serving_terminating)) {
+        states.retain(|_, state| state.quality != Quality::Unreachable);
     }
     let usable = |ready: &dyn Fn(&State) -> bool, terminating: &dyn Fn(&State) -> bool| {
         let pick = |good: &dyn Fn(&State) -> bool| {

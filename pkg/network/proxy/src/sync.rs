@@ -9,7 +9,7 @@ use component_base::Shutdown;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
 use nft::Error;
-use reachability::Unreachable;
+use reachability::{Quality, Unreachable};
 use tokio::time::Instant;
 
 use crate::Config;
@@ -153,19 +153,19 @@ impl Proxy {
         self.services.list().iter().map(|service| ObjectKey::of(service.as_ref())).collect()
     }
 
-    /// Returns the Services with endpoints on machines that were lost or have returned.
+    /// Returns the Services with endpoints on machines that are reached better or worse than before.
     fn on_peers(&mut self, slices: &Store<EndpointSlice>) -> Vec<ObjectKey> {
         let before: Unreachable = std::mem::replace(&mut self.node.unreachable, self.config.peers.unreachable());
         let mut affected = Vec::new();
         for slice in slices.list() {
             for endpoint in &slice.endpoints {
                 let Some(address) = endpoint.address() else { continue };
-                let is_lost = self.node.unreachable.includes(&endpoint.node_name, address);
-                if is_lost == before.includes(&endpoint.node_name, address) {
+                let quality = self.node.unreachable.quality(&endpoint.node_name, address);
+                if quality == before.quality(&endpoint.node_name, address) {
                     continue;
                 }
                 affected.extend(slice.proxied_service().map(|name| ObjectKey::new(&slice.metadata.namespace, name)));
-                if is_lost && self.unanswered.len() < UNANSWERED_MAX {
+                if quality == Quality::Unreachable && self.unanswered.len() < UNANSWERED_MAX {
                     self.unanswered.insert(Stale::unanswered(address));
                 }
             }

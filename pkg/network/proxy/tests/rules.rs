@@ -87,11 +87,14 @@ fn chain(ruleset: &Ruleset, kind: &str) -> Option<String> {
 #[test]
 fn endpoints_on_unreachable_machines_are_the_last_resort() {
     let unreachable = reachability::Unreachable::new(["dead".to_owned()], ["172.21.0.9".parse().unwrap()]);
-    let node = ThisNode { unreachable, ..here() };
+    let node = ThisNode { unreachable: unreachable.with_lossy(["lossy".to_owned()], []), ..here() };
     for (endpoints, expected) in [
         (["10.42.0.1@dead", "10.42.0.2@there"], "10.42.0.2"),
         (["10.42.0.1@dead", "10.42.0.2@there~"], "10.42.0.2"),
         (["10.42.0.1@dead", "10.42.0.2@there!"], "10.42.0.1"),
+        (["10.42.0.1@lossy", "10.42.0.2@there"], "10.42.0.2"),
+        (["10.42.0.1@lossy", "10.42.0.2@there~"], "10.42.0.1"),
+        (["10.42.0.1@lossy", "10.42.0.2@dead"], "10.42.0.1"),
         (["172.21.0.8@", "172.21.0.9@"], "172.21.0.8"),
     ] {
         let ports = compute_ports(Family::V4, &service(json!({})), &[slice(&endpoints)], &node, &BTreeSet::new());

@@ -1,20 +1,18 @@
 //! The loop: asks peers round after round, and publishes the verdicts.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use client::{Informers, Scope};
-use families::{Family, HasFamily as _};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::detector::{Detector, ROUND, State, Verdicts};
-use crate::echo::Echo;
+use crate::loss::Bursts;
 use crate::node::{Network, Node};
 use crate::peers::Peers;
-use crate::targets::{self, Servers};
+use crate::pinger::{Error, Pinger};
+use crate::targets::{self, Machine, Servers};
 use crate::{metrics, saved};
 
 #[derive(Clone)]
@@ -28,10 +26,6 @@ pub struct Config {
     /// Receives the result.
     pub peers: Peers,
 }
-
-#[derive(Debug, thiserror::Error)]
-#[error("cannot open an ICMP socket to check other nodes: {0}; allow CAP_NET_RAW, or set --disable peer-checks")]
-pub struct Error(std::io::Error);
 
 /// Checks the peers until the future is dropped.
 pub async fn run(config: Config) -> Result<(), Error> {
@@ -50,16 +44,17 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
     let servers = config.informers.get::<Servers>(Scope::object("default", "kubernetes"));
     let (mut node_changes, mut server_changes) = (nodes.subscribe(), servers.subscribe());
     let mut detector = Detector::new(verdicts.borrow().clone(), rand::random::<u16>().into());
-    let mut sockets = Sockets::default();
-    let mut asked = sockets.ask(detector.begin_round())?;
-    publish(&detector, &config.peers, verdicts);
+    let mut pinger = Pinger::new(Bursts::ToDoubtful);
+    let mut lossy = Vec::new();
+    let mut asked = pinger.ask(detector.begin_round())?;
+    publish(&detector, &lossy, &config.peers, verdicts);
     let (mut due, mut has_news) = (Instant::now() + ROUND, false);
     loop {
         tokio::select! {
             Some(change) = node_changes.next() => has_news |= Node::differs(&change),
             Some(_) = server_changes.next() => has_news = true,
             () = tokio::time::sleep_until(due), if has_news || !detector.is_empty() => {
-                let mut has_changed = sockets.collect().is_some_and(|answered| detector.end_round(&asked, &answered));
+                let mut has_changed = pinger.collect().is_some_and(|answered| detector.end_round(&asked, &answered));
                 if nodes.is_synced()
                     && servers.is_synced()
                     && std::mem::take(&mut has_news)
@@ -67,12 +62,14 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
                 {
                     let servers = servers.store().list().pop();
                     detector.set_targets(targets::compute(&own, &nodes.store().list(), servers.as_deref(), config.network));
+                    pinger.meter.set_peers(detector.verdicts().into_keys());
                     has_changed = true;
                 }
+                has_changed |= follow_losses(&mut lossy, pinger.meter.to_avoid(), &detector);
                 if has_changed {
-                    publish(&detector, &config.peers, verdicts);
+                    publish(&detector, &lossy, &config.peers, verdicts);
                 }
-                asked = sockets.ask(detector.begin_round())?;
+                asked = pinger.ask(detector.begin_round())?;
                 due = Instant::now() + ROUND;
             }
             else => return Ok(()),
@@ -80,37 +77,30 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
     }
 }
 
-fn publish(detector: &Detector, peers: &Peers, verdicts: &watch::Sender<Verdicts>) {
-    peers.set(detector.unreachable());
+/// Replaces the lossy peers. Returns whether they have changed.
+fn follow_losses(lossy: &mut Vec<IpAddr>, now: Vec<IpAddr>, detector: &Detector) -> bool {
+    let only_in = |these: &[IpAddr], those: &[IpAddr]| -> Vec<_> {
+        these
+            .iter()
+            .filter(|address| !those.contains(address))
+            .filter_map(|address| detector.machine(*address))
+            .collect()
+    };
+    for Machine { node, addresses } in only_in(&now, lossy) {
+        tracing::warn!(node, ?addresses, "the link to a peer loses packets; this node prefers other endpoints");
+    }
+    for Machine { node, addresses } in only_in(lossy, &now) {
+        tracing::info!(node, ?addresses, "the link to a peer is no longer worse than the others");
+    }
+    std::mem::replace(lossy, now) != *lossy
+}
+
+fn publish(detector: &Detector, lossy: &[IpAddr], peers: &Peers, verdicts: &watch::Sender<Verdicts>) {
+    let machines = || lossy.iter().filter_map(|address| detector.machine(*address));
+    let addresses = machines().flat_map(|machine| &machine.addresses).copied();
+    peers.set(detector.unreachable().with_lossy(machines().filter_map(|machine| machine.node.clone()), addresses));
+    metrics::LOSSY.set(lossy.len() as i64);
     verdicts.send_if_modified(|saved| std::mem::replace(saved, detector.verdicts()) != *saved);
     metrics::UNREACHABLE.set(detector.machines(State::Unreachable).count() as i64);
     metrics::UNCHECKED.set(detector.machines(State::Unknown).count() as i64);
-}
-
-/// A socket for each family in use.
-#[derive(Default)]
-struct Sockets(BTreeMap<Family, Echo>);
-
-impl Sockets {
-    /// Returns the addresses from which an answer is due.
-    fn ask(&mut self, addresses: HashSet<IpAddr>) -> Result<HashSet<IpAddr>, Error> {
-        let mut asked = HashSet::new();
-        for address in addresses {
-            let echo = match self.0.entry(address.family()) {
-                Entry::Occupied(open) => open.into_mut(),
-                Entry::Vacant(missing) => missing.insert(Echo::open(address.family()).map_err(Error)?),
-            };
-            asked.extend(echo.ask(address).then_some(address));
-        }
-        Ok(asked)
-    }
-
-    /// Returns the addresses that answered, or `None` if this machine may have lost answers.
-    fn collect(&self) -> Option<HashSet<IpAddr>> {
-        let (mut answered, mut is_complete) = (HashSet::new(), true);
-        for echo in self.0.values() {
-            is_complete &= echo.collect(&mut answered);
-        }
-        is_complete.then_some(answered)
-    }
 }

@@ -139,6 +139,10 @@ impl Detector {
         self.peers.iter().map(|(address, peer)| (*address, peer.verdict.clone())).collect()
     }
 
+    pub fn machine(&self, address: IpAddr) -> Option<&Machine> {
+        self.peers.get(&address).map(|peer| &peer.verdict.machine)
+    }
+
     pub fn machines(&self, state: State) -> impl Iterator<Item = &Machine> {
         self.peers.values().filter(move |peer| peer.verdict.state == state).map(|peer| &peer.verdict.machine)
     }
@@ -211,7 +215,7 @@ mod tests {
         assert_eq!(rounds(&mut second, false), Some(MISSES), "it died while this node was off");
         let mut third = Detector::new(second.verdicts(), 0);
         third.set_targets(targets("n", 2));
-        assert!(third.unreachable().includes("", address(0)));
+        assert_eq!(third.unreachable().quality("", address(0)), crate::Quality::Unreachable);
         third.set_targets(targets("other", 2));
         assert!(third.unreachable().is_empty());
     }

@@ -1,6 +1,5 @@
 //! ICMP echo on a raw socket. Answers wait in the kernel until the round ends, so they wake nobody.
 
-use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
@@ -16,7 +15,8 @@ const OVERHEAD: usize = 1024;
 pub struct Echo {
     socket: OwnedFd,
     family: Family,
-    /// Type, code and checksum, then random bytes that tell our answers from those for other programs.
+    /// Type, code and checksum, then random bytes that tell our answers from those for other programs. Each
+    /// request gets its checksum, and the number of its round as the sequence number.
     request: [u8; 16],
     /// So many bytes of answers certainly fit into the buffer.
     capacity: usize,
@@ -38,40 +38,43 @@ impl Echo {
         let capacity = sockopt::socket_recv_buffer_size(&socket)? / 2;
         let mut request: [u8; 16] = rand::random();
         request[..4].copy_from_slice(&[kind, 0, 0, 0]);
-        // For IPv6, the kernel replaces the checksum.
-        let sum = checksum(&request);
-        request[2..4].copy_from_slice(&sum.to_be_bytes());
         Ok(Self { socket, family, request, capacity })
     }
 
     /// Sends a request. Returns false if this machine lacked the memory, which says nothing about the peer. A missing route
     /// does.
-    pub fn ask(&self, address: IpAddr) -> bool {
-        let sent = net::sendto(&self.socket, &self.request, SendFlags::empty(), &SocketAddr::new(address, 0));
+    pub fn ask(&self, address: IpAddr, round: u16) -> bool {
+        let mut request = self.request;
+        request[6..8].copy_from_slice(&round.to_be_bytes());
+        // For IPv6, the kernel replaces the checksum.
+        let sum = checksum(&request);
+        request[2..4].copy_from_slice(&sum.to_be_bytes());
+        let sent = net::sendto(&self.socket, &request, SendFlags::empty(), &SocketAddr::new(address, 0));
         !matches!(sent, Err(Errno::AGAIN | Errno::NOBUFS | Errno::NOMEM))
     }
 
-    /// Adds the addresses that answered since the last call. Returns false if other ICMP messages may have displaced some.
-    pub fn collect(&self, answered: &mut HashSet<IpAddr>) -> bool {
+    /// Adds the answers since the last call, with their rounds. Returns false if other ICMP messages may have displaced some.
+    pub fn collect(&self, answers: &mut Vec<(IpAddr, u16)>) -> bool {
         let (mut packet, mut taken) = ([0; 128], 0);
         while taken < 4 * self.capacity
             && let Ok((read, length, source)) = net::recvfrom(&self.socket, &mut packet[..], RecvFlags::TRUNC)
         {
             taken += length + OVERHEAD;
-            if self.is_answer(&packet[..read]) {
-                answered.extend(source.and_then(|source| SocketAddr::try_from(source).ok()).map(|source| source.ip()));
-            }
+            let source = source.and_then(|source| SocketAddr::try_from(source).ok()).map(|source| source.ip());
+            answers.extend(source.zip(self.round_of_answer(&packet[..read])));
         }
         taken < self.capacity
     }
 
-    fn is_answer(&self, packet: &[u8]) -> bool {
+    fn round_of_answer(&self, packet: &[u8]) -> Option<u16> {
         // Only IPv4 packets come with their header.
         let (start, kind) = match self.family {
             Family::V4 => (packet.first().map_or(0, |first| usize::from(first & 0xf) * 4), 0),
             Family::V6 => (0, 129),
         };
-        packet.get(start) == Some(&kind) && packet.get(start + 4..) == Some(&self.request[4..])
+        let answer: &[u8; 16] = packet.get(start..)?.try_into().ok()?;
+        let is_ours = answer[0] == kind && answer[4..6] == self.request[4..6] && answer[8..] == self.request[8..];
+        is_ours.then(|| u16::from_be_bytes([answer[6], answer[7]]))
     }
 }
 
@@ -95,10 +98,10 @@ mod tests {
         netns::Space::new("echo").within(|| {
             for (family, address) in [(Family::V4, "127.0.0.1"), (Family::V6, "::1")] {
                 let (ours, other) = (Echo::open(family).unwrap(), Echo::open(family).unwrap());
-                let (address, mut answered) = (address.parse().unwrap(), HashSet::new());
-                assert!(other.ask(address) && ours.collect(&mut answered) && answered.is_empty());
-                assert!(ours.ask(address) && ours.collect(&mut answered) && answered.contains(&address));
-                assert!((0..2000).all(|_| other.ask(address)));
+                let (address, mut answered) = (address.parse().unwrap(), Vec::new());
+                assert!(other.ask(address, 7) && ours.collect(&mut answered) && answered.is_empty());
+                assert!(ours.ask(address, 7) && ours.collect(&mut answered) && answered == [(address, 7)]);
+                assert!((0..2000).all(|_| other.ask(address, 7)));
                 assert!(!ours.collect(&mut answered), "a full buffer proves no silence");
             }
         });

@@ -6,16 +6,23 @@
 //!
 //! It must not know who uses the result, and it writes nothing to the API. Start reading at [`Peers`], then [`detector`]
 //! (pure: answers → verdicts) and [`check`], the loop. A node without peers sends nothing and has no timer.
+//!
+//! [`loss`] (pure) finds the links that work but lose packets, and [`standing`] compares those between the servers.
 
 mod check;
 mod detector;
 mod echo;
+mod loss;
 mod metrics;
 mod node;
 mod peers;
+mod pinger;
 mod saved;
+mod standing;
 mod targets;
 
-pub use check::{Config, Error, run};
+pub use check::{Config, run};
 pub use node::{Network, Node};
-pub use peers::{Peers, Unreachable};
+pub use peers::{Peers, Quality, Unreachable};
+pub use pinger::Error;
+pub use standing::{Judgement, OtherServers, Standing, judge_servers};

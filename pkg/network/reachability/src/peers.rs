@@ -6,29 +6,72 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// The machines that this node cannot reach at one moment. Cheap to clone.
+/// How well a node reaches a machine. A smaller one is better.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Quality {
+    #[default]
+    Good,
+    Lossy,
+    Unreachable,
+}
+
+#[derive(Debug, Default, Eq, PartialEq)]
+struct Machines {
+    names: BTreeSet<String>,
+    addresses: BTreeSet<IpAddr>,
+}
+
+impl Machines {
+    fn new(names: impl IntoIterator<Item = String>, addresses: impl IntoIterator<Item = IpAddr>) -> Arc<Self> {
+        Arc::new(Self { names: names.into_iter().collect(), addresses: addresses.into_iter().collect() })
+    }
+
+    fn includes(&self, node_name: &str, address: IpAddr) -> bool {
+        if node_name.is_empty() { self.addresses.contains(&address) } else { self.names.contains(node_name) }
+    }
+}
+
+/// The machines that this node cannot reach at one moment, or only with losses. Cheap to clone.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Unreachable {
-    names: Arc<BTreeSet<String>>,
-    addresses: Arc<BTreeSet<IpAddr>>,
+    silent: Arc<Machines>,
+    lossy: Arc<Machines>,
 }
 
 impl Unreachable {
     pub fn new(names: impl IntoIterator<Item = String>, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
-        Self { names: Arc::new(names.into_iter().collect()), addresses: Arc::new(addresses.into_iter().collect()) }
+        Self { silent: Machines::new(names, addresses), lossy: Arc::default() }
     }
 
+    /// Sets the machines that answer, but lose packets.
+    #[must_use]
+    pub fn with_lossy(
+        self,
+        names: impl IntoIterator<Item = String>,
+        addresses: impl IntoIterator<Item = IpAddr>,
+    ) -> Self {
+        Self { lossy: Machines::new(names, addresses), ..self }
+    }
+
+    /// Whether all machines are reached well.
     pub fn is_empty(&self) -> bool {
-        self.names.is_empty() && self.addresses.is_empty()
+        [&self.silent, &self.lossy].iter().all(|machines| machines.names.is_empty() && machines.addresses.is_empty())
     }
 
+    /// Whether a node cannot be reached at all.
     pub fn has_node(&self, name: &str) -> bool {
-        self.names.contains(name)
+        self.silent.names.contains(name)
     }
 
-    /// Whether an endpoint is on such a machine. Some endpoints name no node, such as those of the API servers.
-    pub fn includes(&self, node_name: &str, address: IpAddr) -> bool {
-        if node_name.is_empty() { self.addresses.contains(&address) } else { self.has_node(node_name) }
+    /// How well an endpoint's machine is reached. Some endpoints name no node, such as those of the API servers.
+    pub fn quality(&self, node_name: &str, address: IpAddr) -> Quality {
+        if self.silent.includes(node_name, address) {
+            Quality::Unreachable
+        } else if self.lossy.includes(node_name, address) {
+            Quality::Lossy
+        } else {
+            Quality::Good
+        }
     }
 }
 

@@ -1,12 +1,14 @@
 //! Which server has the addresses. Without I/O.
 //!
-//! The holder keeps them as long as the others hear it, unless it stops or another server stays fitter. No majority is
-//! needed: each side of a partition has a holder, and the one with fewer followers yields when they meet again.
+//! The holder keeps them as long as the others hear it, unless it stops, another server stays fitter, or it loses
+//! packets while another server is sound. No majority is needed:
+//! each side of a partition has a holder, and the one with fewer followers yields when they meet again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use netlink::Mac;
+use reachability::Standing;
 use tokio::time::Instant;
 
 use crate::heartbeat::Heartbeat;
@@ -15,8 +17,15 @@ use crate::heartbeat::Heartbeat;
 pub const INTERVAL: Duration = Duration::from_millis(200);
 /// A server that is silent for this long counts as dead.
 const SILENCE: Duration = Duration::from_millis(1200);
+/// The same while heartbeats get lost, that is, after two gaps within [`GAP_MEMORY`].
+const SILENCE_WITH_LOSS: Duration = Duration::from_secs(3);
+const GAP_MEMORY: Duration = Duration::from_secs(30);
+/// More missing heartbeats in a row are an outage or a restart, and no gap.
+const GAP_MAX: u8 = 5;
 /// How long the holder may be less fit than another server. Servers get ready at slightly different times.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The same if that server loses packets. On lossy links, the readiness of all servers comes and goes.
+const PATIENCE_WITH_LOSS: Duration = Duration::from_secs(60);
 /// How long a silent server is told from a stranger. Its kernel has dropped the addresses by then.
 const MEMORY: Duration = Duration::from_secs(12);
 const PEERS_MAX: usize = 64;
@@ -31,16 +40,30 @@ pub struct Election {
     informed_at: Instant,
     decided_at: Instant,
     fitter_since: Option<Instant>,
+    /// When the last two gaps in the peers' heartbeats were noticed, the earlier one first.
+    gaps: [Option<Instant>; 2],
 }
 
 impl Election {
     pub fn new(own: Heartbeat, has_others: bool, now: Instant) -> Self {
         let informed_at = if has_others { now + SILENCE } else { now };
-        Self { own, peers: BTreeMap::new(), predecessor: None, informed_at, decided_at: now, fitter_since: None }
+        Self {
+            own,
+            peers: BTreeMap::new(),
+            predecessor: None,
+            informed_at,
+            decided_at: now,
+            fitter_since: None,
+            gaps: [None; 2],
+        }
     }
 
     /// Returns false if the heartbeat is not that of a peer.
     pub fn hear(&mut self, beat: Heartbeat, now: Instant) -> bool {
+        let numbers = self.peers.get(&beat.from).and_then(|(last, _)| last.number).zip(beat.number);
+        if numbers.is_some_and(|(last, new)| (1..=GAP_MAX).contains(&new.wrapping_sub(last).wrapping_sub(1))) {
+            self.gaps = [self.gaps[1], Some(now)];
+        }
         self.peers.retain(|mac, (_, at)| *mac != beat.from && now < *at + MEMORY);
         let is_peer = beat.group == self.own.group && beat.from != self.own.from && self.peers.len() < PEERS_MAX;
         if is_peer {
@@ -59,22 +82,41 @@ impl Election {
         }
         let followers = |mac| self.living().filter(|beat| beat.holder == Some(mac)).count();
         let holders = self.living().filter(|beat| beat.holds());
-        let holder = holders.max_by_key(|beat| (beat.fitness.rank(), followers(beat.from), beat.from)).copied();
-        let best = self.living().max_by_key(|beat| (beat.fitness.rank(), beat.from)).map(|beat| beat.from);
+        let holder = holders.max_by_key(|beat| (self.merit(beat), followers(beat.from), beat.from)).copied();
+        let best = self.living().max_by_key(|beat| (self.merit(beat), beat.from)).map(|beat| beat.from);
         let is_next = best == Some(self.own.from) && !self.own.fitness.is_leaving;
         let is_fitter = holder.is_some_and(|holder| holder.fitness.rank() < self.own.fitness.rank());
         self.fitter_since = is_fitter.then(|| self.fitter_since.unwrap_or(now));
-        let is_due = holder.is_none_or(|holder| holder.fitness.is_leaving)
-            || self.fitter_since.is_some_and(|since| now >= since + PATIENCE);
+        let patience = if self.own.fitness.standing == Standing::Lossy { PATIENCE_WITH_LOSS } else { PATIENCE };
+        let is_due = holder.is_none_or(|holder| holder.fitness.is_leaving || self.relieves(&holder))
+            || self.fitter_since.is_some_and(|since| now >= since + patience);
         let holder = holder.map(|holder| holder.from);
         self.predecessor = holder.filter(|holder| *holder != self.own.from).or(self.predecessor);
         self.own.holder = if is_next && is_due { Some(self.own.from) } else { holder };
         true
     }
 
+    /// A greater one is better. All servers must agree on the best one, so standings count only if all know them.
+    fn merit(&self, beat: &Heartbeat) -> impl Ord + use<> {
+        (beat.fitness.rank(), self.all_know_standings().then_some(beat.fitness.standing))
+    }
+
+    fn all_know_standings(&self) -> bool {
+        self.living().all(|beat| beat.number.is_some())
+    }
+
+    /// Whether the holder loses packets, and this server is proven not to.
+    pub fn relieves(&self, holder: &Heartbeat) -> bool {
+        holder.fitness.standing == Standing::Lossy
+            && self.own.fitness.standing == Standing::Sound
+            && self.all_know_standings()
+    }
+
     /// The servers that lived at the last decision, this one included.
     pub fn living(&self) -> impl Iterator<Item = &Heartbeat> {
-        let peers = self.peers.values().filter(|(_, at)| self.decided_at < *at + SILENCE);
+        let has_loss = self.gaps[0].is_some_and(|at| self.decided_at < at + GAP_MEMORY);
+        let silence = if has_loss { SILENCE_WITH_LOSS } else { SILENCE };
+        let peers = self.peers.values().filter(move |(_, at)| self.decided_at < *at + silence);
         peers.map(|(beat, _)| beat).chain([&self.own])
     }
 
@@ -100,6 +142,9 @@ impl Election {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
     use super::*;
 
     const ALL: &[&[usize]] = &[&[0, 1, 2]];
@@ -131,6 +176,64 @@ mod tests {
             }
             sides.concat().into_iter().filter(|server| self.0[*server].own.holds()).collect()
         }
+
+        /// Runs all servers while each frame of a link is lost at its rate. Returns the holders after each heartbeat.
+        fn run_lossy(&mut self, seed: u64, beats: u32, loss: impl Fn([usize; 2]) -> f64) -> Vec<Vec<usize>> {
+            let mut random = StdRng::seed_from_u64(seed);
+            let beat = |_| {
+                self.1 += INTERVAL;
+                for sender in 0..3 {
+                    self.0[sender].decide(self.1);
+                    let beat = self.0[sender].own.next_frame();
+                    for receiver in (0..3).filter(|receiver| !random.random_bool(loss([sender, *receiver]))) {
+                        self.0[receiver].hear(beat, self.1);
+                        self.0[receiver].decide(self.1);
+                    }
+                }
+                (0..3).filter(|server| self.0[*server].own.holds()).collect()
+            };
+            (0..beats).map(beat).collect()
+        }
+
+        fn set_standings(&mut self, standings: [Standing; 3]) {
+            self.0.iter_mut().zip(standings).for_each(|(server, standing)| server.own.fitness.standing = standing);
+        }
+    }
+
+    #[test]
+    fn a_sound_server_relieves_a_lossy_one_for_good() {
+        for seed in 0..20 {
+            let (mut link, loss) = (Link::new(), |ends: [usize; 2]| if ends.contains(&0) { 0.3 } else { 0.0 });
+            link.set_standings([Standing::Lossy, Standing::Unproven, Standing::Unproven]);
+            assert_eq!(link.run(ALL, 50), [0], "nobody is proven to be better");
+            link.set_standings([Standing::Lossy, Standing::Sound, Standing::Unproven]);
+            assert!(link.run_lossy(seed, 1500, loss)[15..].iter().all(|holders| *holders == [1]), "seed {seed}");
+            link.set_standings([Standing::Sound, Standing::Unproven, Standing::Sound]);
+            assert_eq!(link.run(ALL, 50), [1]);
+        }
+    }
+
+    #[test]
+    fn loss_on_every_link_leaves_the_addresses_where_they_are() {
+        for seed in 0..20 {
+            let mut link = Link::new();
+            link.set_standings([Standing::Lossy; 3]);
+            // The first heartbeats to be lost cannot be told from a failure.
+            let holders = link.run_lossy(seed, 25, |_| 0.1).pop().unwrap();
+            assert!(link.run_lossy(seed, 3000, |_| 0.3).iter().all(|now| *now == holders), "seed {seed}");
+            link.0[1].own.fitness.has_api = true;
+            assert_eq!(link.run(ALL, 100), holders, "readiness comes and goes");
+        }
+    }
+
+    #[test]
+    fn standings_do_not_count_beside_an_earlier_version() {
+        let mut link = Link::new();
+        link.0[1].own.number = None;
+        link.set_standings([Standing::Lossy, Standing::Unproven, Standing::Sound]);
+        assert_eq!(link.run(ALL, 50), [0]);
+        link.set_standings([Standing::Unproven, Standing::Unproven, Standing::Lossy]);
+        assert_eq!(link.run(&[&[1, 2]], 10), [2], "the earlier version expects that");
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use netlink::Mac;
+use reachability::Standing;
 
 /// IEEE 802 leaves this type to local use.
 pub const ETHERTYPE: u16 = 0x88b5;
@@ -20,10 +21,12 @@ pub struct Fitness {
     pub has_api: bool,
     /// It stops, and only finishes the connections that it has.
     pub is_leaving: bool,
+    /// The state of its links to the other servers.
+    pub standing: Standing,
 }
 
 impl Fitness {
-    /// A greater one is better.
+    /// A greater one is better. The standing is no part of it, as servers of earlier versions do not know it.
     pub(crate) fn rank(self) -> impl Ord {
         (!self.is_leaving, self.has_api, self.has_routes)
     }
@@ -43,6 +46,8 @@ pub struct Heartbeat {
     pub defers: bool,
     /// The sender's own IPv4 and IPv6 address on the link.
     pub addresses: [Option<IpAddr>; 2],
+    /// Counts the sender's frames, so that lost ones are noticed. Earlier versions send neither this nor a standing.
+    pub number: Option<u8>,
 }
 
 impl Heartbeat {
@@ -55,6 +60,7 @@ impl Heartbeat {
             leads: false,
             defers: false,
             addresses: [None; 2],
+            number: Some(0),
         }
     }
 
@@ -62,8 +68,14 @@ impl Heartbeat {
         self.holder == Some(self.from)
     }
 
+    /// Counts a frame, and returns its content.
+    pub fn next_frame(&mut self) -> Self {
+        self.number = self.number.map(|number| number.wrapping_add(1));
+        *self
+    }
+
     pub fn frame(&self) -> Vec<u8> {
-        let Fitness { has_routes, has_api, is_leaving } = self.fitness;
+        let Fitness { has_routes, has_api, is_leaving, standing } = self.fitness;
         let flags = [has_routes, has_api, is_leaving, self.leads, self.defers].map(u8::from);
         let addresses = [Some(self.group), self.addresses[0], self.addresses[1]].map(|address| match address {
             Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
@@ -71,7 +83,13 @@ impl Heartbeat {
             None => [0; 16],
         });
         let (kind, holder) = (ETHERTYPE.to_be_bytes(), self.holder.unwrap_or(NOBODY));
-        [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened()].concat()
+        let standing = match standing {
+            Standing::Unproven => 0,
+            Standing::Lossy => 1,
+            Standing::Sound => 2,
+        };
+        let links = self.number.map_or_else(Vec::new, |number| vec![number, standing]);
+        [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened(), &links].concat()
     }
 
     pub fn read(frame: &[u8]) -> Option<Self> {
@@ -84,14 +102,21 @@ impl Heartbeat {
             .0
             .first_chunk::<3>()?
             .map(|octets| Some(Ipv6Addr::from(octets).to_canonical()).filter(|address| !address.is_unspecified()));
+        let links = rest.get(3 * 16..).and_then(<[u8]>::first_chunk);
+        let standing = match links {
+            Some([_, 1]) => Standing::Lossy,
+            Some([_, 2]) => Standing::Sound,
+            _ => Standing::Unproven,
+        };
         Some(Self {
             from: Mac(*from),
             group: group?,
             holder: Some(Mac(*holder)).filter(|holder| *holder != NOBODY),
-            fitness: Fitness { has_routes, has_api, is_leaving },
+            fitness: Fitness { has_routes, has_api, is_leaving, standing },
             leads,
             defers,
             addresses: [v4, v6],
+            number: links.map(|[number, _]| *number),
         })
     }
 }
@@ -104,12 +129,16 @@ mod tests {
     fn only_whole_frames_are_read() {
         let plain = Heartbeat::new(Mac([2; 6]), [192, 0, 2, 10].into());
         let addresses = ["192.0.2.1", "fd00::1"].map(|text| text.parse().ok());
-        let fitness = Fitness { has_api: true, ..Fitness::default() };
+        let fitness = Fitness { has_api: true, standing: Standing::Lossy, ..Fitness::default() };
         for beat in [plain, Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, ..plain }] {
             let frame = beat.frame();
             assert_eq!(Heartbeat::read(&frame), Some(beat));
             assert_eq!(Heartbeat::read(&[&frame[..], b"later"].concat()), Some(beat));
-            assert!((0..frame.len()).all(|length| Heartbeat::read(&frame[..length]).is_none()));
+            let fitness = Fitness { standing: Standing::Unproven, ..beat.fitness };
+            let earlier = Heartbeat { number: None, fitness, ..beat };
+            assert!(frame.starts_with(&earlier.frame()), "earlier versions read it");
+            assert_eq!(Heartbeat::read(&earlier.frame()), Some(earlier));
+            assert!((0..earlier.frame().len()).all(|length| Heartbeat::read(&frame[..length]).is_none()));
         }
     }
 }

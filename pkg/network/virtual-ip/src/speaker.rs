@@ -103,7 +103,7 @@ impl Speaker<'_> {
         }
         // After the announcements: a predecessor closes its ports when it hears of its successor.
         if (own != before || matches!(event, Event::Beat))
-            && let Err(error) = self.neighbours.beat(&own).await
+            && let Err(error) = self.neighbours.beat(&self.election.own.next_frame()).await
         {
             // The interface was removed. The next run looks for its replacement.
             if Errno::from_io_error(&error) == Some(Errno::NXIO) {
@@ -139,6 +139,7 @@ impl Speaker<'_> {
             (None, _) => "no server has them",
             (_, None) => "their server is silent",
             (_, Some(last)) if last.fitness.is_leaving => "their server stops",
+            (_, Some(last)) if self.election.relieves(&last) => "their server loses packets",
             _ => "their server is not ready",
         };
         tracing::info!(reason, "taking the virtual addresses");

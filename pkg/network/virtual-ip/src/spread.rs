@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use families::HasFamily as _;
+use reachability::Standing;
 use tokio::time::Instant;
 
 use crate::heartbeat::Heartbeat;
@@ -39,14 +40,16 @@ impl Spread {
         self.applied = Some((script, Instant::now()));
     }
 
-    /// The addresses of the ready servers. The holder's is the virtual one.
+    /// The addresses of the ready servers, without those that lose packets. The holder's is the virtual one.
     fn targets<'a>(&self, own: &Heartbeat, living: impl Iterator<Item = &'a Heartbeat>) -> Vec<IpAddr> {
         let address_of = |beat: &Heartbeat| match beat.from == own.from {
             true => Some(self.address),
             false => beat.addresses.into_iter().flatten().find(|one| one.family() == self.address.family()),
         };
         let ready = living.filter(|beat| beat.fitness.has_api && !beat.fitness.is_leaving);
-        let mut targets: Vec<IpAddr> = ready.filter_map(address_of).collect();
+        let is_shunned =
+            |beat: &Heartbeat| own.fitness.standing == Standing::Sound && beat.fitness.standing == Standing::Lossy;
+        let mut targets: Vec<IpAddr> = ready.filter(|beat| !is_shunned(beat)).filter_map(address_of).collect();
         targets.sort();
         targets
     }

@@ -203,11 +203,11 @@ impl State {
     }
 }
 
-/// The members that could take over, beginning with the most complete log.
+/// The members that could take over, beginning with the most complete log. Those that lose packets come last.
 fn successors(core: &Core) -> Vec<Member> {
     let mut others = core.members_here();
     others.retain(|member| member.voter && !member.leader && member.reachable());
-    others.sort_by_key(|member| std::cmp::Reverse(member.matched));
+    others.sort_by_key(|member| (core.shuns(member.id), std::cmp::Reverse(member.matched)));
     others
 }
 

@@ -20,6 +20,7 @@ use crate::errors::{ProposeError, not_sent};
 use crate::identity::Identity;
 use crate::log::LogStore;
 use crate::machine::Machine;
+use crate::packet_loss::PacketLoss;
 use crate::peer::{Link, Links, Peers, forward, wire};
 use crate::quota::Quota;
 use crate::rounds::Rounds;
@@ -65,6 +66,7 @@ pub(crate) struct Core {
     pub(crate) watchman: Arc<Watchman>,
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) silence: Silence,
+    pub(crate) packet_loss: Mutex<PacketLoss>,
     pub(crate) elections: AtomicU64,
     pub(crate) leader_changes: AtomicU64,
     pub(crate) version: String,
@@ -118,6 +120,7 @@ impl Core {
             quota: Quota::new(config.quota_bytes, config.quota_exempt.clone()),
             watchman,
             silence: Silence::new(timeouts.clone()),
+            packet_loss: Mutex::default(),
             timeouts,
             elections: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),

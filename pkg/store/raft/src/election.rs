@@ -28,8 +28,15 @@ const NOBODY: u64 = 0;
 /// Runs the timers for as long as it is polled. A group of one needs none.
 pub(crate) async fn run_timers(core: Arc<Core>) {
     let mut changes = core.raft.server_metrics();
-    let mut timers =
-        Timers { vote: core.vote(), leader: None, spread: spread(), told: false, probe: JoinSet::new(), core };
+    let mut timers = Timers {
+        vote: core.vote(),
+        leader: None,
+        spread: spread(),
+        told: false,
+        shunned_for: None,
+        probe: JoinSet::new(),
+        core,
+    };
     loop {
         timers.follow_vote();
         let members = changes.borrow_watched().membership_config.nodes().count();
@@ -53,6 +60,8 @@ struct Timers {
     spread: f64,
     /// Whether the log names the current election.
     told: bool,
+    /// While this member shuns its leader: the time since it last asked for an election because of that.
+    shunned_for: Option<Duration>,
     /// The attempt to connect to a silent leader.
     probe: JoinSet<Probe>,
 }
@@ -66,6 +75,8 @@ impl Timers {
             return;
         }
         (self.vote, self.leader) = now;
+        self.shunned_for = None;
+        core.silence.set_excused(core.excuses_leader());
         core.silence.restart();
         if let Some(leader) = self.leader {
             core.leader_changes.fetch_add(1, Ordering::Relaxed);
@@ -98,6 +109,7 @@ impl Timers {
 
     async fn follow(&mut self, tick: Duration) {
         let core = self.core.clone();
+        core.silence.set_excused(core.excuses_leader());
         self.told &= !core.silence.hears_leader();
         let waited = core.silence.advance(tick);
         if let Some(Ok(probe)) = self.probe.try_join_next() {
@@ -119,6 +131,27 @@ impl Timers {
         let handicap = if core.log.problem().is_some() { 2.0 } else { 0.0 };
         if waited >= core.silence.limit().mul_f64(self.spread + handicap) && !core.has_wrong_state() {
             self.campaign(waited).await;
+        } else {
+            self.oppose_lossy_leader(tick).await;
+        }
+    }
+
+    /// Asks for pre-votes again and again while this member shuns its leader, and could lead itself.
+    async fn oppose_lossy_leader(&mut self, tick: Duration) {
+        let core = self.core.clone();
+        if !core.shuns_leader() || !core.votes() || core.log.problem().is_some() || core.has_wrong_state() {
+            self.shunned_for = None;
+            return;
+        }
+        let waited = self.shunned_for.get_or_insert_with(|| {
+            let leader = self.leader.map(|leader| core.name_of(leader));
+            tracing::warn!(leader, "the leader loses packets; asking the other servers for an election");
+            Duration::ZERO
+        });
+        *waited += tick;
+        if *waited >= core.timeouts.limits.election_timeout_min.mul_f64(self.spread) {
+            *waited = Duration::ZERO;
+            self.ask_for_pre_votes().await;
         }
     }
 
@@ -133,8 +166,13 @@ impl Timers {
             };
             tracing::warn!(reason, waited_ms = waited.as_millis(), "asking the other servers for an election");
         }
-        self.spread = spread();
         core.silence.give_up();
+        self.ask_for_pre_votes().await;
+    }
+
+    async fn ask_for_pre_votes(&mut self) {
+        let core = self.core.clone();
+        self.spread = spread();
         // Fails only if the member has stopped.
         let _ = complete(async move {
             core.end_lease().await?;
@@ -145,14 +183,26 @@ impl Timers {
 }
 
 impl Core {
+    pub(crate) fn shuns(&self, member: u64) -> bool {
+        self.packet_loss.lock().shunned.contains(&member)
+    }
+
+    pub(crate) fn shuns_leader(&self) -> bool {
+        self.leader().is_some_and(|leader| self.shuns(leader))
+    }
+
+    pub(crate) fn excuses_leader(&self) -> bool {
+        self.leader().is_some_and(|leader| self.packet_loss.lock().excused.contains(&leader))
+    }
+
     /// Answers a request for a vote or a pre-vote. A member that hears its leader refuses, unless that leader asked for
-    /// the election.
+    /// the election or is shunned.
     pub(crate) async fn answer_vote(
         self: Arc<Self>,
         request: VoteRequest<TypeConfig>,
         pre: bool,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-        if !request.leadership_transfer && self.silence.hears_leader() {
+        if !request.leadership_transfer && self.silence.hears_leader() && !self.shuns_leader() {
             return Ok(VoteResponse::new(self.vote(), self.log.last_log_id(), false));
         }
         self.end_lease().await?;

@@ -1,5 +1,6 @@
-//! Whether this member leads, as a value to wait for.
+//! Whether this member leads, and who the others are, as values to wait for.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,29 @@ pub(crate) async fn follow(core: Arc<Core>, leads: watch::Sender<bool>) {
             changed = answers.changed(), if left.is_some() && !is_leader => changed.is_ok(),
         };
         if !changed {
+            return;
+        }
+    }
+}
+
+/// The group as one member knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roster {
+    /// The addresses of the other members.
+    pub others: BTreeMap<u64, String>,
+    /// The leader, if it is one of them.
+    pub other_leader: Option<u64>,
+}
+
+/// Keeps the value of `roster` right until the member stops.
+pub(crate) async fn follow_roster(core: Arc<Core>, roster: watch::Sender<Roster>) {
+    let mut changes = core.raft.server_metrics();
+    loop {
+        let is_other = |id: &u64| *id != core.identity.id();
+        let others = core.nodes().into_iter().filter(|(id, _)| is_other(id)).map(|(id, node)| (id, node.address));
+        let new = Roster { others: others.collect(), other_leader: core.leader().filter(is_other) };
+        roster.send_if_modified(|value| std::mem::replace(value, new) != *value);
+        if changes.changed().await.is_err() {
             return;
         }
     }

@@ -22,8 +22,9 @@ use crate::election::run_timers;
 use crate::errors::ProposeError;
 use crate::identity::Identity;
 use crate::integrity::keep_watch;
-use crate::leadership;
+use crate::leadership::{self, Roster};
 use crate::members::Change;
+use crate::packet_loss::PacketLoss;
 use crate::peer::{Dial, Links, Member, Peers, Tcp};
 use crate::serving::{Server, Service};
 use crate::start::{become_ready, form, load, not_ready, start_raft};
@@ -228,6 +229,18 @@ impl Node {
         let (sender, receiver) = watch::channel(self.core.time_left().is_some_and(|left| !left.is_zero()));
         self.tasks.lock().push(tokio::spawn(leadership::follow(self.core.clone(), sender)));
         receiver
+    }
+
+    /// Follows the other members and the leader. The channel closes when the member stops.
+    pub fn roster(&self) -> watch::Receiver<Roster> {
+        let (sender, receiver) = watch::channel(Roster::default());
+        self.tasks.lock().push(tokio::spawn(leadership::follow_roster(self.core.clone(), sender)));
+        receiver
+    }
+
+    /// Tells this member which of its links lose packets.
+    pub fn set_packet_loss(&self, loss: PacketLoss) {
+        *self.core.packet_loss.lock() = loss;
     }
 
     /// Transfers leadership to another member if this one leads and another can. Returns true if this member no longer

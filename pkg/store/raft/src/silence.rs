@@ -4,6 +4,7 @@
 //! follower connects to the leader's port. The kernel answers that, which tells a busy leader from a dead one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +13,8 @@ use crate::timing::Timeouts;
 
 /// A leader whose process exists gets this many election timeouts.
 const BUSY_TIMEOUTS: u32 = 4;
+/// A leader behind a lossy link gets this many of the longest election timeouts, because TCP pauses for that long.
+const EXCUSED_TIMEOUTS: u32 = 4;
 
 /// The result of connecting to a silent leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +28,7 @@ pub(crate) enum Probe {
 pub(crate) struct Silence {
     timeouts: Arc<Timeouts>,
     state: Mutex<State>,
+    is_excused: AtomicBool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -37,7 +41,12 @@ struct State {
 
 impl Silence {
     pub(crate) fn new(timeouts: Arc<Timeouts>) -> Self {
-        Self { timeouts, state: Mutex::default() }
+        Self { timeouts, state: Mutex::default(), is_excused: AtomicBool::new(false) }
+    }
+
+    /// Sets whether the leader's machine runs, and lost packets explain its silence.
+    pub(crate) fn set_excused(&self, is_excused: bool) {
+        self.is_excused.store(is_excused, Ordering::Relaxed);
     }
 
     /// Records a message of the leader.
@@ -78,17 +87,21 @@ impl Silence {
         due
     }
 
-    /// Records the result, unless the silence has ended.
+    /// Records the result, unless the silence has ended. A probe that a lossy link may have lost is due again.
     pub(crate) fn end_probe(&self, result: Probe) {
-        if let Some(probe) = &mut self.state.lock().probe {
-            *probe = result;
-        }
+        let counts = result != Probe::Unanswered || !self.is_excused.load(Ordering::Relaxed);
+        let mut state = self.state.lock();
+        state.probe = state.probe.and(counts.then_some(result));
     }
 
     /// How long this member waits before it starts an election.
     pub(crate) fn limit(&self) -> Duration {
-        match self.state.lock().probe {
+        let state = *self.state.lock();
+        match state.probe {
             Some(Probe::Refused) => self.timeouts.limits.election_timeout_min,
+            _ if state.heard && self.is_excused.load(Ordering::Relaxed) => {
+                self.timeouts.limits.election_timeout_max * EXCUSED_TIMEOUTS
+            }
             Some(Probe::Accepted) => self.timeouts.elections(BUSY_TIMEOUTS),
             Some(Probe::Unanswered) | None => self.timeouts.election(),
         }
@@ -128,6 +141,20 @@ mod tests {
             assert!(silence.begin_probe() && !silence.begin_probe());
             silence.end_probe(probe);
             assert_eq!((silence.hears_leader(), waited < silence.limit()), (hears, hears), "{probe:?}");
+        }
+    }
+
+    #[test]
+    fn a_leader_behind_a_lossy_link_gets_more_time_unless_its_port_is_closed() {
+        let timing = Timing::default();
+        let silence = Silence::new(Arc::new(Timeouts::new(timing)));
+        silence.end();
+        silence.set_excused(true);
+        silence.advance(timing.election_timeout_max);
+        for (probe, hears) in [(Probe::Unanswered, true), (Probe::Refused, false)] {
+            assert!(silence.begin_probe());
+            silence.end_probe(probe);
+            assert_eq!(silence.hears_leader(), hears, "{probe:?}");
         }
     }
 

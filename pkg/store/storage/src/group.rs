@@ -55,6 +55,16 @@ impl Storage {
         self.node().leadership()
     }
 
+    /// Follows the other servers and the leader. The channel closes when the store does.
+    pub fn roster(&self) -> watch::Receiver<raft::Roster> {
+        self.node().roster()
+    }
+
+    /// Tells the store which links to other servers lose packets.
+    pub fn set_packet_loss(&self, loss: raft::PacketLoss) {
+        self.node().set_packet_loss(loss);
+    }
+
     /// Transfers leadership to another server if this one leads and another can. Returns true if this server no longer
     /// leads.
     pub async fn hand_over(&self) -> bool {

@@ -35,8 +35,8 @@ pub use list::{At, ListOptions, Page, Predicate};
 pub use mvcc::{EventKind, Revision};
 pub use object::{NewObject, StoredObject};
 pub use raft::{
-    Answerer, AskError, EraseError, Integrity, Member, OpenError, PEER_SERVER_NAME, PeerConfig, Problem, StateReport,
-    Timing, Verified, verify,
+    Answerer, AskError, EraseError, Integrity, Member, OpenError, PEER_SERVER_NAME, PacketLoss, PeerConfig, Problem,
+    Roster, StateReport, Timing, Verified, verify,
 };
 pub use resource_version::{InvalidResourceVersion, ResourceVersion};
 pub use storage::{Config, Statistics, Storage, StorageError};

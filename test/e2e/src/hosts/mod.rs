@@ -22,6 +22,7 @@ pub mod lanes;
 mod life;
 mod lockouts;
 mod losses;
+mod lossy;
 mod manual;
 mod monitoring;
 mod offsite;

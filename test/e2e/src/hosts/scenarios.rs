@@ -39,6 +39,8 @@ pub const CORE: &[(&str, Scenario)] = &[
 /// `hack/test --long` runs these: huge requests, installation, other networks and topologies, and more outages.
 pub const LONG: &[(&str, Scenario)] = &[
     ("an_administrators_year", super::year::played),
+    ("roles_stay_when_every_link_is_lossy", super::lossy::roles_stay),
+    ("a_lossy_server_gives_way", super::lossy::a_server_gives_way),
     ("no_request_stops_a_server", super::growth::is_contained),
     ("installed_killed_and_uninstalled", installing::installed_and_removed),
     ("machines_that_miss_a_rotation_return", super::lockouts::end_with_a_token),

@@ -20,6 +20,7 @@ mod log;
 mod members;
 mod net;
 mod offline;
+mod packet_loss;
 mod promises;
 mod sim_disk;
 mod snapshots;

@@ -1,0 +1,59 @@
+//! Sends the pings of a round, and counts their answers.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashSet};
+use std::net::IpAddr;
+
+use families::{Family, HasFamily as _};
+
+use crate::echo::Echo;
+use crate::loss::{Bursts, Meter};
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot open an ICMP socket to check other nodes: {0}; allow CAP_NET_RAW, or set --disable peer-checks")]
+pub struct Error(std::io::Error);
+
+pub struct Pinger {
+    /// A socket for each family in use.
+    sockets: BTreeMap<Family, Echo>,
+    pub meter: Meter,
+}
+
+impl Pinger {
+    pub fn new(bursts: Bursts) -> Self {
+        Self { sockets: BTreeMap::new(), meter: Meter::new(bursts) }
+    }
+
+    /// Asks these peers, and those whose links are in doubt. Returns the addresses from which an answer is due.
+    pub fn ask(&mut self, addresses: HashSet<IpAddr>) -> Result<HashSet<IpAddr>, Error> {
+        let (round, pings) = self.meter.begin_round(addresses);
+        let mut asked = HashSet::new();
+        for (address, count) in pings {
+            let echo = match self.sockets.entry(address.family()) {
+                Entry::Occupied(open) => open.into_mut(),
+                Entry::Vacant(missing) => missing.insert(Echo::open(address.family()).map_err(Error)?),
+            };
+            for _ in (0..count).filter(|_| echo.ask(address, round)) {
+                self.meter.sent(address);
+                asked.insert(address);
+            }
+        }
+        Ok(asked)
+    }
+
+    /// Returns the addresses that answered, or `None` if this machine may have lost answers.
+    pub fn collect(&mut self) -> Option<HashSet<IpAddr>> {
+        let (mut answers, mut is_complete) = (Vec::new(), true);
+        for echo in self.sockets.values() {
+            is_complete &= echo.collect(&mut answers);
+        }
+        if !is_complete {
+            self.meter.discard_open_rounds();
+            return None;
+        }
+        for (address, round) in &answers {
+            self.meter.answered(*address, *round);
+        }
+        Some(answers.into_iter().map(|(address, _)| address).collect())
+    }
+}
