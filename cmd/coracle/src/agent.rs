@@ -84,5 +84,6 @@ fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
         bind_address: options.bind_address,
         disable: options.disable.clone(),
         peers: reachability::Peers::default(),
+        silent_nodes: reachability::SilentNodes::default(),
     })
 }

@@ -23,6 +23,7 @@ mod quota_usage;
 mod readiness;
 mod remove_deleted_servers;
 mod security;
+mod silent_nodes;
 mod snapshots;
 mod store_metrics;
 mod store_report;
@@ -210,7 +211,7 @@ impl Running<'_> {
         }
         self.addresses.start(self.context, self.server, self.storage, has_routes, &self.links, &self.stages.addresses);
         let Some(checked) = node else { return Ok(()) };
-        local_node::start_role_label(&self.node.name, self.admin.clone(), shutdown);
+        local_node::start_metadata(self.node, self.admin.clone(), shutdown);
         let clients = clients::of_node(self.server, &self.node.name);
         components::start(checked, self.node, clients, &local_node::kubelet_tls(self.context), shutdown)
     }

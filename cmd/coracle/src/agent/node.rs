@@ -27,6 +27,8 @@ pub struct LocalNode {
     pub disable: Vec<String>,
     /// The machines that this node cannot reach, once it runs.
     pub peers: reachability::Peers,
+    /// The nodes that have not answered it for several seconds. A server reports them.
+    pub silent_nodes: reachability::SilentNodes,
 }
 
 /// What the kubelet's own API presents, and the authority of its clients.

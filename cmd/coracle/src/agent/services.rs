@@ -22,10 +22,12 @@ pub fn start_peer_checks(node: &LocalNode, informers: Informers, shutdown: &Shut
     if node.is_disabled("peer-checks") {
         // Its verdicts would be outdated when the checks are on again. Usually there is none.
         let _ = std::fs::remove_file(file);
+        node.silent_nodes.set(Default::default());
         return;
     }
     let (node_name, network, peers) = (node.name.clone(), peer_network(&node.options), node.peers.clone());
-    let config = reachability::Config { informers, node_name, network, file, peers };
+    let silent_nodes = node.silent_nodes.clone();
+    let config = reachability::Config { informers, node_name, network, file, peers, silent_nodes };
     supervise("peer checks", shutdown, move || reachability::run(config.clone()));
 }
 

@@ -9,10 +9,11 @@ use kube::api::{Api, Patch, PatchParams};
 use crate::agent::node::{KubeletTls, LocalNode};
 use crate::flags::ServerOptions;
 use crate::server::context::ServerContext;
+use crate::server::silent_nodes;
 use crate::system::identity;
 
 /// Labels a node that also runs the control plane, as k3s does.
-pub const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+pub const CONTROL_PLANE_LABEL: &str = failover::suspicion::SERVER_LABEL;
 
 pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
     Ok(LocalNode {
@@ -28,6 +29,7 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
         bind_address: options.api.bind_address,
         disable: options.disable.clone(),
         peers: reachability::Peers::default(),
+        silent_nodes: reachability::SilentNodes::default(),
     })
 }
 
@@ -38,11 +40,15 @@ pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
     KubeletTls { identity: certificates.kubelet_serving().clone(), clients: pki.client_verifier(), for_peers }
 }
 
-/// Labels the node with its role until shutdown. NodeRestriction forbids nodes to do that, so the server does it as
-/// `client`.
-pub fn start_role_label(name: &str, client: Client, shutdown: &Shutdown) {
+/// Keeps the server's role and its report of silent nodes on its Node until shutdown. NodeRestriction forbids nodes to
+/// set their role, so the server does it as `client`.
+pub fn start_metadata(node: &LocalNode, client: Client, shutdown: &Shutdown) {
     let informers = Informers::new(client.clone(), shutdown.clone());
-    let name = name.to_owned();
+    let name = node.name.clone();
+    supervise("silent nodes", shutdown, {
+        let (informers, name, silent) = (informers.clone(), name.clone(), node.silent_nodes.clone());
+        move || silent_nodes::publish(informers.clone(), name.clone(), silent.clone())
+    });
     supervise("node role", shutdown, move || label_role(client.clone(), informers.clone(), name.clone()));
 }
 

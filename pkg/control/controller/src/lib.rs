@@ -251,6 +251,7 @@ fn all(config: &Config) -> Vec<Controller> {
             move |context| node::lifecycle::run(context, grace)
         }),
         Controller::new("node-controller", "taint-eviction-controller", node::eviction::run),
+        Controller::new("node-controller", node::suspicion::NAME, node::suspicion::run),
     ];
     if let Some(signers) = config.signers.clone() {
         let (identity, reserved) = ("certificate-controller", signers.reserved.clone());

@@ -12,6 +12,7 @@ use crate::loss::Bursts;
 use crate::node::{Network, Node};
 use crate::peers::Peers;
 use crate::pinger::{Error, Pinger};
+use crate::silence::{Silence, SilentNodes};
 use crate::targets::{self, Machine, Servers};
 use crate::{metrics, saved};
 
@@ -25,6 +26,7 @@ pub struct Config {
     pub file: PathBuf,
     /// Receives the result.
     pub peers: Peers,
+    pub silent_nodes: SilentNodes,
 }
 
 /// Checks the peers until the future is dropped.
@@ -36,6 +38,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
     };
     // Without checks, no peer could ever return.
     config.peers.set(Default::default());
+    config.silent_nodes.set(Default::default());
     outcome
 }
 
@@ -44,6 +47,7 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
     let servers = config.informers.get::<Servers>(Scope::object("default", "kubernetes"));
     let (mut node_changes, mut server_changes) = (nodes.subscribe(), servers.subscribe());
     let mut detector = Detector::new(verdicts.borrow().clone(), rand::random::<u16>().into());
+    let mut silence = Silence::new(&verdicts.borrow());
     let mut pinger = Pinger::new(Bursts::ToDoubtful);
     let mut lossy = Vec::new();
     let mut asked = pinger.ask(detector.begin_round())?;
@@ -54,7 +58,10 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
             Some(change) = node_changes.next() => has_news |= Node::differs(&change),
             Some(_) = server_changes.next() => has_news = true,
             () = tokio::time::sleep_until(due), if has_news || !detector.is_empty() => {
-                let mut has_changed = pinger.collect().is_some_and(|answered| detector.end_round(&asked, &answered));
+                let mut has_changed = pinger.collect().is_some_and(|answered| {
+                    config.silent_nodes.set(silence.end_round(&asked, &answered, &verdicts.borrow()));
+                    detector.end_round(&asked, &answered)
+                });
                 if nodes.is_synced()
                     && servers.is_synced()
                     && std::mem::take(&mut has_news)

@@ -18,6 +18,7 @@ mod node;
 mod peers;
 mod pinger;
 mod saved;
+mod silence;
 mod standing;
 mod targets;
 
@@ -25,4 +26,5 @@ pub use check::{Config, run};
 pub use node::{Network, Node};
 pub use peers::{Peers, Quality, Unreachable};
 pub use pinger::Error;
+pub use silence::SilentNodes;
 pub use standing::{Judgement, OtherServers, Standing, judge_servers};

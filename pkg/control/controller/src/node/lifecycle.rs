@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, Change, Client, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
 use component_base::clock::until_beat;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
 use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use crate::skeleton::{Context, Error, SyncResult, Tasks, each, ignore_not_found}
 
 const NAME: &str = "node_lifecycle_controller";
 const WORKERS: usize = 8;
-const LEASES: &str = "kube-node-lease";
+pub(super) const LEASES: &str = "kube-node-lease";
 
 struct Controller {
     queue: WorkQueue<ObjectKey>,
@@ -74,8 +74,7 @@ pub async fn run(context: Context, grace: Duration) -> Result<(), Error> {
     tasks.feed(&leases, {
         let c = controller.clone();
         move |change: &Change<Lease>| {
-            let renewed = |lease: &Arc<Lease>| lease.spec.as_ref().and_then(|spec| spec.renew_time.clone());
-            if change.new.is_some() && change.new.as_ref().and_then(renewed) != change.old.as_ref().and_then(renewed) {
+            if is_renewal(change) {
                 c.heard_of(&change.key.name);
             }
         }
@@ -86,6 +85,19 @@ pub async fn run(context: Context, grace: Duration) -> Result<(), Error> {
         async move { c.sync(&key.name).await }
     });
     tasks.run(&context).await
+}
+
+pub(super) fn is_renewal(change: &Change<Lease>) -> bool {
+    let renewed = |lease: &Arc<Lease>| lease.spec.as_ref().and_then(|spec| spec.renew_time.clone());
+    change.new.is_some() && change.new.as_ref().and_then(renewed) != change.old.as_ref().and_then(renewed)
+}
+
+/// The list is replaced as a whole, so only if nobody else has changed the node meanwhile.
+pub(super) async fn write_taints(client: &Client, node: &Node, taints: &[Taint]) -> Result<(), kube::Error> {
+    let patch = json!({
+        "metadata": { "resourceVersion": node.metadata.resource_version }, "spec": { "taints": taints }
+    });
+    Api::<Node>::all(client.clone()).patch(node.name(), &PatchParams::default(), &Patch::Merge(&patch)).await.map(drop)
 }
 
 /// Logs why a node is not ready, and when it returns.
@@ -173,12 +185,7 @@ impl Controller {
         }
         let (eviction, wait) = self.eviction(&node);
         if let Some(taints) = plan::taints(&node, eviction, self.context.now()) {
-            let api: Api<Node> = Api::all(self.context.client.clone());
-            // The list is replaced as a whole, so only if nobody else has changed the node meanwhile.
-            let patch = json!({
-                "metadata": { "resourceVersion": node.metadata.resource_version }, "spec": { "taints": taints }
-            });
-            let written = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
+            let written = write_taints(&self.context.client, &node, &taints).await;
             if eviction == Eviction::Start && written.is_err() {
                 // Nobody is evicted, so the next attempt need not wait.
                 self.next_eviction.lock().remove(&plan::zone(&node));

@@ -5,6 +5,7 @@ pub mod ipam;
 pub mod lifecycle;
 mod plan;
 pub mod silence;
+pub mod suspicion;
 pub mod ttl;
 
 pub(crate) use plan::is_ready;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::tree::typed;
+use client::{Handler, Informer};
 use component_base::clock::until_beat;
+use failover::suspicion::is_suspected;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
@@ -22,8 +24,18 @@ const NAMESPACE: &str = "kube-node-lease";
 /// Retries are quick, because a node without a heartbeat is considered dead.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Renews the Lease until dropped. Notifies `returned` after missed heartbeats, because the node may count as lost.
-pub async fn run(client: client::Client, node: String, timings: Timings, returned: Arc<Notify>) {
+/// Notifies `suspected` whenever the node gets the taint of one that the servers cannot reach, until the result is dropped.
+pub fn follow_suspicion(node: &Informer<Node>, suspected: Arc<Notify>) -> Handler<Node> {
+    node.handle(move |change| {
+        if change.new.as_deref().is_some_and(is_suspected) && !change.old.as_deref().is_some_and(is_suspected) {
+            suspected.notify_one();
+        }
+    })
+}
+
+/// Renews the Lease until dropped, and at once if the node is `suspected`, which a heartbeat refutes. Notifies `returned`
+/// after missed heartbeats, because the node may count as lost.
+pub async fn run(client: client::Client, node: String, timings: Timings, returned: Arc<Notify>, suspected: Arc<Notify>) {
     let leases: Api<Lease> = Api::namespaced(client.clone(), NAMESPACE);
     let mut renewed = Instant::now();
     loop {
@@ -37,7 +49,10 @@ pub async fn run(client: client::Client, node: String, timings: Timings, returne
             tracing::info!("the node's heartbeats arrive again after {} s", pause.as_secs());
             returned.notify_one();
         }
-        tokio::time::sleep(until_beat(timings.lease_renew)).await;
+        tokio::select! {
+            () = tokio::time::sleep(until_beat(timings.lease_renew)) => {}
+            () = suspected.notified() => {}
+        }
     }
 }
 

@@ -17,12 +17,15 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     };
     let doubt = Arc::new(tokio::sync::Notify::new());
     let _restores = kubelet.node.as_ref().map(|node| kubelet_base::restores::follow(node, doubt.clone()));
+    let suspected = Arc::new(tokio::sync::Notify::new());
+    let _suspicions = kubelet.node.as_ref().map(|node| lease::follow_suspicion(node, suspected.clone()));
     // A separate task, so that nothing here can delay the heartbeat.
     let heartbeat = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(lease::run(
         client.clone(),
         kubelet.config.node_name.clone(),
         kubelet.config.timings,
         doubt.clone(),
+        suspected,
     )));
     register::run(&client, &kubelet).await;
     report::run(client, kubelet, &doubt).await;
