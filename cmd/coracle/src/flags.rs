@@ -166,7 +166,8 @@ pub struct ServerOptions {
     /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClass local-path),
     /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
-    /// and tokens on disk, to start them while no server answers)
+    /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
+    /// one at once; use the same on every server)
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = PARTS, help_heading = "Parts")]
     pub disable: Vec<String>,
     /// Parts that agents leave out from their next start, whatever their own flags say: dns, network-policy, proxy
@@ -191,7 +192,7 @@ impl ServerOptions {
 }
 
 /// The values of `--disable`. Agents accept all, so that they can share a file with servers.
-const PARTS: [&str; 9] = [
+const PARTS: [&str; 10] = [
     "dns",
     "ingress",
     "local-storage",
@@ -201,6 +202,7 @@ const PARTS: [&str; 9] = [
     "proxy",
     "runtimes",
     "servicelb",
+    "spare-pods",
 ];
 
 #[derive(Clone, Debug, Args)]
@@ -278,6 +280,9 @@ pub struct ControllerOptions {
     /// CA certificates that pods trust for the API server [default: those in the kubeconfig]
     #[arg(long, value_name = "FILE")]
     pub root_ca_file: Option<PathBuf>,
+    /// Parts to leave out: spare-pods (a Deployment's pod on a lost node gets another one at once)
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["spare-pods"])]
+    pub disable: Vec<String>,
     #[command(flatten)]
     pub monitor: lost_nodes::MonitorOptions,
 }

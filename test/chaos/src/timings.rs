@@ -1,10 +1,10 @@
 //! Three servers with default settings on slow disks, far apart, or on a busy machine. They must elect a leader, keep
 //! it and the Leases of their loops, and replace it when it is killed.
 
-use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use e2e::busy::BusyProcess;
 use hyper::Method;
 use tokio::time::sleep;
 
@@ -89,23 +89,12 @@ async fn controllers_work(group: &Group, name: &str) -> anyhow::Result<()> {
     until_success(group, Method::GET, &format!("/api/v1/namespaces/{name}/serviceaccounts/default"), "").await
 }
 
-struct BusyProcess(Child);
-
-impl Drop for BusyProcess {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Writes through all servers in turn. Returns whether every write succeeded and no leader changed.
 async fn stays_stable(group: &Group, options: &Options) -> anyhow::Result<bool> {
     let changes = || anyhow::Ok((logged(group, "the store has a leader")?, logged(group, "lost the lease")?));
     let before = changes()?;
     ensure!(before.0 > 0, "the logs do not name leaders");
-    // They also end if this process is killed.
-    let spin = |_| Command::new("sh").args(["-c", "while kill -0 $PPID; do :; done"]).spawn().map(BusyProcess);
-    let _busy = (0..options.busy).map(spin).collect::<Result<Vec<_>, _>>()?;
+    let _busy = BusyProcess::start(options.busy)?;
     let (mut caller, mut times, mut failed) = (group.caller(PATIENCE), Vec::new(), 0);
     let until = Instant::now() + Duration::from_secs(options.duration);
     while times.is_empty() || Instant::now() < until {

@@ -7,6 +7,7 @@
 //! filters, scenarios and conformance tests run against three servers, and each connection goes to the next one.
 
 pub mod balancer;
+pub mod busy;
 pub mod cluster;
 pub mod families;
 pub mod host;

@@ -36,6 +36,7 @@ pub async fn controllers(options: ControllerOptions) -> anyhow::Result<()> {
         client_for: None,
         cluster_cidr: options.cluster_cidr,
         node_grace: options.monitor.node_monitor_grace_period,
+        spare_pods: (!options.disable.iter().any(|part| part == "spare-pods")).then(controller::SparePods::default),
         ended_pods_max: options.monitor.ended_pods_max(),
         root_ca_pem,
         identity: identity::lease_identity(),

@@ -47,6 +47,7 @@ pub fn start(
             client_for: Some(clients::for_controllers(server)),
             cluster_cidr: options.network.cluster_cidr,
             node_grace: options.monitor.node_monitor_grace_period,
+            spare_pods: spare_pods(options),
             ended_pods_max: options.monitor.ended_pods_max(),
             root_ca_pem: String::new(),
             identity,
@@ -95,6 +96,11 @@ async fn run_controllers(
 /// Whether `--disable` names a packaged component.
 pub fn is_disabled(options: &ServerOptions, part: &str) -> bool {
     options.disable.iter().any(|disabled| disabled == part)
+}
+
+fn spare_pods(options: &ServerOptions) -> Option<controller::SparePods> {
+    let default_toleration = options.tolerations.default_unreachable_toleration_seconds.into();
+    (!is_disabled(options, "spare-pods")).then_some(controller::SparePods { default_toleration })
 }
 
 /// What Services of type LoadBalancer get. The ports of the kubelets are known from the nodes.

@@ -26,6 +26,7 @@ pub struct Controllers {
     pub cluster_cidr: PerFamily<IpNet>,
     pub root_ca_pem: String,
     pub node_grace: Duration,
+    pub spare_pods: Option<controller::SparePods>,
     pub ended_pods_max: usize,
     /// Distinguishes processes that want the same Lease.
     pub identity: String,
@@ -46,6 +47,7 @@ pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &
         root_ca_pem: controllers.root_ca_pem,
         timings,
         node_grace: controllers.node_grace,
+        spare_pods: controllers.spare_pods,
         ended_pods_max: controllers.ended_pods_max,
         quota_usage: Some(Arc::new(AdmissionUsage)),
         signers: controllers.signers,

@@ -68,6 +68,7 @@ pub use load_balancer::{HostPort, LoadBalancerSettings};
 pub use node::silence::{NODE_GRACE, NODE_GRACE_MIN};
 pub use pod_gc::ENDED_MAX as ENDED_PODS_MAX;
 pub use quota::QuotaUsage;
+pub use replicaset::SparePods;
 pub use service_account_token::{SecretToken, TokenSigner};
 pub use skeleton::{ClientFor, Error};
 pub use volume::local::LocalStorage;
@@ -96,6 +97,8 @@ pub struct Config {
     pub timings: Timings,
     /// How long a node may be silent before it is NotReady.
     pub node_grace: Duration,
+    /// `None` leaves the pods of a lost node without spares.
+    pub spare_pods: Option<SparePods>,
     /// The number of finished pods that are kept.
     pub ended_pods_max: usize,
     /// How objects count against quotas; if missing, only admission updates the status of quotas.
@@ -177,8 +180,11 @@ impl Controller {
 fn all(config: &Config) -> Vec<Controller> {
     let mut all = vec![
         Controller::new("deployment-controller", "deployment-controller", deployment::run),
-        Controller::new("replicaset-controller", "replicaset-controller", replicaset::run::<ReplicaSet>),
-        Controller::new("replication-controller", "replication-controller", replicaset::run::<ReplicationController>),
+        Controller::new("replicaset-controller", "replicaset-controller", {
+            let spare_pods = config.spare_pods;
+            move |context| replicaset::run::<ReplicaSet>(context, spare_pods)
+        }),
+        Controller::new("replication-controller", "replication-controller", |context| replicaset::run::<ReplicationController>(context, None)),
         Controller::new("statefulset-controller", "statefulset-controller", statefulset::run),
         Controller::new("daemon-set-controller", "daemonset-controller", daemonset::run),
         Controller::new("job-controller", "job-controller", job::run),

@@ -53,7 +53,9 @@ pub struct SlimPod {
 }
 
 /// Annotations that controllers read.
-const ANNOTATIONS: [&str; 4] = [
+const ANNOTATIONS: [&str; 6] = [
+    failover::choice::ANNOTATION,
+    failover::spare::SPARE_FOR,
     "controller.kubernetes.io/pod-deletion-cost",
     "batch.kubernetes.io/job-completion-index",
     "batch.kubernetes.io/job-index-failure-count",

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::scenarios::{CORE, FLEET, LONG, Scenario};
+use super::scenarios::{BUSY, CORE, FLEET, LONG, Scenario};
 use crate::{Report, host};
 
 /// Variable with the scenario that a process runs.
@@ -58,10 +58,18 @@ pub fn seed() -> anyhow::Result<u64> {
 /// Runs the scenarios that the arguments select, and returns the number of failures.
 pub fn run(words: &[String]) -> anyhow::Result<usize> {
     let (lanes, chosen) = choose(words)?;
-    let (left, report) = (Mutex::new(chosen.into_iter()), Mutex::new(Report::default()));
+    let (busy, others) = chosen.into_iter().partition(|(name, _)| *name == BUSY);
+    let report = Mutex::new(Report::default());
+    run_in_lanes(others, lanes, &report);
+    run_in_lanes(busy, NonZero::<usize>::MIN, &report);
+    Ok(report.into_inner().unwrap_or_else(|e| e.into_inner()).finish())
+}
+
+fn run_in_lanes(runs: Vec<Run>, lanes: NonZero<usize>, report: &Mutex<Report>) {
+    let left = Mutex::new(runs.into_iter());
     std::thread::scope(|scope| {
         for lane in 0..lanes.get() {
-            let (left, report) = (&left, &report);
+            let left = &left;
             scope.spawn(move || {
                 // Release the lock before the scenario runs.
                 let next = || left.lock().unwrap_or_else(|e| e.into_inner()).next();
@@ -74,7 +82,6 @@ pub fn run(words: &[String]) -> anyhow::Result<usize> {
             });
         }
     });
-    Ok(report.into_inner().unwrap_or_else(|e| e.into_inner()).finish())
 }
 
 /// Runs a scenario in its own process and prints its output if it fails.

@@ -35,6 +35,7 @@ mod scenarios;
 mod secrets;
 mod serving;
 mod settings;
+mod spares;
 mod sshd;
 mod store;
 mod store_faults;

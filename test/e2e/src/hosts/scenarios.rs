@@ -33,6 +33,7 @@ pub const CORE: &[(&str, Scenario)] = &[
     ("images_stay_available_and_private", super::images::stay_available),
     ("a_server_that_is_cut_off_is_reset", backup::reset_apart),
     ("servers_leave_and_come_back", joining::servers_leave_and_come_back),
+    ("spares_follow_an_agent", super::spares::follow_an_agent),
     ("three_servers_compare_their_stores", store::compared),
 ];
 
@@ -45,6 +46,8 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("installed_killed_and_uninstalled", installing::installed_and_removed),
     ("machines_that_miss_a_rotation_return", super::lockouts::end_with_a_token),
     ("certificates_follow_a_leaping_clock", super::clocks::leap),
+    ("short_outages_make_no_spares", super::spares::none_from_short_outages),
+    ("spares_follow_a_leader", super::spares::follow_a_leader),
     ("work_moves_off_nodes", work::moves),
     ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
     ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),
@@ -64,7 +67,11 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("five_servers_lose_two", super::topologies::five),
     ("a_small_server_gives_a_majority", super::topologies::store_only),
     ("an_agent_adopts_the_network_of_its_servers", joining::network_is_adopted),
+    (BUSY, super::spares::none_on_a_busy_machine),
 ];
+
+/// This one would starve the others, so it runs after them.
+pub const BUSY: &str = "a_busy_machine_makes_no_spares";
 
 /// These need other servers, and run only if they are named: see `test/cluster/fleet`.
 pub const FLEET: &[(&str, Scenario)] = &[

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Cached, Change, EventType, Informer, ObjectKey, Scope, Store, WorkQueue};
+use failover::suspicion::is_suspected;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
-use k8s_openapi::api::core::v1::ReplicationController;
+use k8s_openapi::api::core::v1::{Node, ReplicationController};
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 
 use self::scale::{Expected, Scales};
@@ -25,6 +26,7 @@ const NAME: &str = "disruption";
 struct Controller {
     budgets: Store<PodDisruptionBudget>,
     pods: Store<SlimPod>,
+    nodes: Store<Node>,
     scales: Scales,
     context: Context,
 }
@@ -33,6 +35,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let informers = &context.informers;
     let budgets = informers.get::<PodDisruptionBudget>(Scope::all());
     let pods = informers.get::<SlimPod>(Scope::all());
+    let nodes = informers.get::<Node>(Scope::all());
+    nodes.synced().await;
     budgets.synced().await;
     pods.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
@@ -41,6 +45,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed(&pods, {
         let (queue, context, budgets) = (queue.clone(), context.clone(), budgets.store());
         move |change: &Change<SlimPod>| on_pod(&queue, &context, &budgets, change)
+    });
+    tasks.feed(&nodes, {
+        let (queue, budgets) = (queue.clone(), budgets.store());
+        move |change: &Change<Node>| on_node(&queue, &budgets, change)
     });
     let resized = Resized { queue: queue.clone(), budgets: budgets.store() };
     resized.follow(&mut tasks, &informers.get::<Deployment>(Scope::all()), |object| object.spec.replicas).await;
@@ -60,6 +68,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let controller = Arc::new(Controller {
         budgets: budgets.store(),
         pods: pods.store(),
+        nodes: nodes.store(),
         scales: Scales::new(informers, context.client.clone()),
         context: context.clone(),
     });
@@ -69,6 +78,13 @@ pub async fn run(context: Context) -> Result<(), Error> {
     });
     stale::start(&mut tasks, &context, &pods);
     tasks.run(&context).await
+}
+
+/// Enqueues all budgets when a node becomes suspected or returns, which is rare.
+fn on_node(queue: &WorkQueue<ObjectKey>, budgets: &Store<PodDisruptionBudget>, change: &Change<Node>) {
+    if change.old.as_deref().is_some_and(is_suspected) != change.new.as_deref().is_some_and(is_suspected) {
+        budgets.list().iter().for_each(|budget| queue.add(ObjectKey::of(&**budget)));
+    }
 }
 
 /// Enqueues each budget that selects the pod.
@@ -158,7 +174,8 @@ impl Controller {
             let text = format!("Pod was expected by PDB {} to be deleted but it wasn't", ObjectKey::of(budget));
             self.context.recorder.event(&pod.reference(), EventType::Warning, "NotDeleted", &text);
         }
-        Ok(plan::status(budget, &pods, expected.pods, now))
+        let may_be_dead = |pod: &SlimPod| self.nodes.get("", &pod.node_name).is_some_and(|node| is_suspected(&node));
+        Ok(plan::status(budget, &pods, may_be_dead, expected.pods, now))
     }
 
     fn event(&self, budget: &PodDisruptionBudget, kind: EventType, reason: &str, text: &str) {

@@ -27,10 +27,12 @@ fn count(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
 
-/// `total` is the size of the workloads, for budgets that depend on it.
+/// `total` is the size of the workloads, for budgets that depend on it. A pod that `may_be_dead` is not healthy, or a drain
+/// could take the last live one.
 pub(super) fn status(
     budget: &PodDisruptionBudget,
     pods: &[Arc<SlimPod>],
+    may_be_dead: impl Fn(&SlimPod) -> bool,
     total: i32,
     now: Timestamp,
 ) -> PodDisruptionBudgetStatus {
@@ -52,7 +54,7 @@ pub(super) fn status(
         .collect();
     let healthy =
         |pod: &&Arc<SlimPod>| pod.is_ready() && !pod.is_deleting() && !granted.contains_key(pod.name.as_str());
-    let healthy = count(pods.iter().filter(healthy).count());
+    let healthy = count(pods.iter().filter(healthy).filter(|pod| !may_be_dead(pod)).count());
     let allowed = if expected <= 0 { 0 } else { (healthy - desired).max(0) };
     let mut status = PodDisruptionBudgetStatus {
         current_healthy: Some(healthy),
@@ -167,7 +169,7 @@ mod tests {
             (json!({ "maxUnavailable": "30%" }), 10, 10, 10, (10, 7, 3)),
             (json!({ "minAvailable": 0 }), 0, 0, 0, (0, 0, 0)),
         ] {
-            let status = status(&budget(spec.clone(), Value::Null), &pods(ready, all), workloads, now);
+            let status = status(&budget(spec.clone(), Value::Null), &pods(ready, all), |_| false, workloads, now);
             let seen =
                 (status.expected_pods.unwrap(), status.desired_healthy.unwrap(), status.disruptions_allowed.unwrap());
             assert_eq!(seen, wanted, "{spec}");
@@ -201,11 +203,11 @@ mod tests {
             json!({ "disruptedPods": { "p0": "2026-01-01T00:00:00Z", "gone": "2026-01-01T00:00:00Z" } }),
         );
         let at = |s: i64| "2026-01-01T00:00:00Z".parse::<Timestamp>().unwrap() + jiff::SignedDuration::from_secs(s);
-        let during = status(&granted, &pods(2, 2), 2, at(60));
+        let during = status(&granted, &pods(2, 2), |_| false, 2, at(60));
         assert_eq!((during.current_healthy, during.disruptions_allowed), (Some(1), Some(0)));
         assert_eq!(during.disrupted_pods.unwrap().len(), 1);
         assert_eq!(not_deleted(&granted, &pods(2, 2), at(60)).count(), 0);
-        assert_eq!(status(&granted, &pods(2, 2), 2, at(121)).disruptions_allowed, Some(1));
+        assert_eq!(status(&granted, &pods(2, 2), |_| false, 2, at(121)).disruptions_allowed, Some(1));
         assert!(not_deleted(&granted, &pods(2, 2), at(121)).all(|pod| pod.name == "p0"));
     }
 }

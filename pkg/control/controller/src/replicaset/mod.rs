@@ -5,18 +5,24 @@ mod kind;
 mod plan;
 mod rank;
 mod slow_start;
+mod spare;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use client::{Change, EventType, Index, ObjectKey, Store, WorkQueue};
 use compact_str::CompactString;
+use failover::spare::SPARE_FOR;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::PostParams;
 
 pub use kind::{ReplicaKind, ReplicaStatus};
 pub(crate) use slow_start::slow_start;
+pub use spare::SparePods;
 
+use self::spare::Spares;
+use self::spare::plan::{Plan, Stranded};
 use crate::expectations::Expectations;
 use crate::owner;
 use crate::pod::SlimPod;
@@ -27,12 +33,17 @@ const WORKERS: usize = 5;
 /// Maximum number of pods created or deleted in one sync.
 const BURST: usize = 500;
 
-pub async fn run<K: ReplicaKind>(context: Context) -> Result<(), Error> {
+pub async fn run<K: ReplicaKind>(context: Context, spare_pods: Option<SparePods>) -> Result<(), Error> {
     let sets = context.informers.get::<K>(client::Scope::all());
     let pods = context.informers.get::<SlimPod>(client::Scope::all());
     sets.synced().await;
     pods.synced().await;
     let queue = WorkQueue::new(K::QUEUE);
+    let mut tasks = Tasks::new();
+    let spares = match spare_pods {
+        Some(settings) => Some(Spares::follow(settings, &context, &queue, &mut tasks).await),
+        None => None,
+    };
     let controller = Arc::new(Controller::<K> {
         queue: queue.clone(),
         expectations: Expectations::new(&queue),
@@ -40,9 +51,9 @@ pub async fn run<K: ReplicaKind>(context: Context) -> Result<(), Error> {
         orphans: owner::orphan_pods(&pods.store()),
         by_uid: owner::by_uid(&sets.store()),
         sets: sets.store(),
+        spares,
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
     tasks.feed(&sets, {
         let c = controller.clone();
         move |change| c.on_set(change)
@@ -66,6 +77,7 @@ struct Controller<K: ReplicaKind> {
     orphans: Index<SlimPod>,
     by_uid: Index<K>,
     sets: Store<K>,
+    spares: Option<Arc<Spares>>,
     context: Context,
 }
 
@@ -97,20 +109,23 @@ impl<K: ReplicaKind> Controller<K> {
         let settled = self.expectations.satisfied(&key);
         let pods = self.claim(&set).await?;
         let now = self.context.now();
-        let failure = match settled && set.metadata().deletion_timestamp.is_none() {
-            true => self.manage(&key, &set, &pods).await.err(),
-            false => None,
-        };
+        let stranded = self.spares.as_ref().map(|spares| spares.stranded(&*set, &pods)).unwrap_or_default();
+        let plan = Plan::of(&pods, &stranded, |pod| pod.is_available(set.min_ready_seconds(), now));
+        let lacks = plan::lacks(&*set, &plan.replicas);
+        let may_act = settled && set.metadata().deletion_timestamp.is_none();
+        let failure = if may_act { self.manage(&key, &set, &plan, &stranded).await.err() } else { None };
+        // No replica is missing if a spare is refused, so that is no condition.
+        let spared = if may_act && lacks == 0 { self.create_spares(&key, &set, &plan.uncovered).await } else { Ok(()) };
         let refused = match &failure {
             None => None,
             Some(Error::Client(error)) => Some(skeleton::message(error)),
             Some(other) => Some(other.to_string()),
         };
-        let status = plan::status(&*set, &pods, refused.as_deref().map(|m| (m, plan::lacks(&*set, &pods))), now);
+        let status = plan::status(&*set, &pods, &stranded, refused.as_deref().map(|m| (m, lacks)), now);
         self.write_status(&set, &status).await?;
         match failure {
             Some(error) => Err(error),
-            None => Ok(plan::next_available(&*set, &pods, now)),
+            None => spared.map(|()| plan::next_available(&*set, &pods, now)),
         }
     }
 
@@ -123,50 +138,51 @@ impl<K: ReplicaKind> Controller<K> {
     }
 
     /// Creates missing pods or deletes excess ones.
-    async fn manage(&self, key: &ObjectKey, set: &Arc<K>, pods: &[Arc<SlimPod>]) -> Result<(), Error> {
-        let lacks = plan::lacks(&**set, pods);
-        if lacks > 0 {
-            let count = usize::try_from(lacks).unwrap_or(0).min(BURST);
-            return self.create(key, set, count).await;
-        }
+    async fn manage(&self, key: &ObjectKey, set: &Arc<K>, plan: &Plan, stranded: &Stranded) -> Result<(), Error> {
+        let lacks = plan::lacks(&**set, &plan.replicas);
+        let missing = usize::try_from(lacks).unwrap_or(0).min(BURST);
+        let created = slow_start(missing, || self.create(key, set, None)).await;
         let surplus = usize::try_from(-lacks).unwrap_or(0).min(BURST);
-        if surplus == 0 {
-            return Ok(());
+        let mut doomed: Vec<_> = plan.obsolete.iter().take(BURST - surplus).cloned().collect();
+        if surplus > 0 {
+            let related = self.related_on_nodes(set);
+            doomed.extend(rank::to_delete(plan.replicas.clone(), stranded, &related, surplus, self.context.now()));
         }
-        let active: Vec<_> = pods.iter().filter(|pod| pod.is_active()).cloned().collect();
-        let related = self.related_on_nodes(set);
-        let doomed = rank::to_delete(active, &related, surplus, self.context.now());
-        self.delete(key, set, doomed).await
+        created.and(self.delete(key, set, doomed).await)
     }
 
-    async fn create(&self, key: &ObjectKey, set: &Arc<K>, count: usize) -> Result<(), Error> {
+    async fn create_spares(&self, key: &ObjectKey, set: &Arc<K>, originals: &[Arc<SlimPod>]) -> Result<(), Error> {
+        if !originals.is_empty() && self.spares.as_ref().is_some_and(|spares| spares.holds_back(key)) {
+            let text = "Pods on lost nodes get no spare while more than half of the nodes are lost";
+            self.context.recorder.event(&client::recorder::reference(&**set), EventType::Warning, "NoSpare", text);
+            return Ok(());
+        }
+        let next = AtomicUsize::new(0);
+        let create = || self.create(key, set, Some(&originals[next.fetch_add(1, Ordering::Relaxed)]));
+        slow_start(originals.len().min(BURST), create).await
+    }
+
+    /// Creates a replica, or a spare for `original`.
+    async fn create(&self, key: &ObjectKey, set: &Arc<K>, original: Option<&SlimPod>) -> Result<(), Error> {
         let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let Some(pod_template) = set.template() else { return Ok(()) };
-        let reference = client::recorder::reference(&**set);
-        slow_start(count, || async {
-            let pod = template::pod(pod_template, &key.namespace, template::controller_ref(&**set));
-            let name = ObjectKey::new(&key.namespace, pod.metadata.name.as_deref().unwrap_or(""));
-            self.expectations.expect_creation(key, name.clone());
-            match api.create(&PostParams::default(), &pod).await {
-                Ok(created) => {
-                    let created = created.metadata.name.unwrap_or_default();
-                    let text = format!("Created pod: {created}");
-                    self.context.recorder.event(&reference, EventType::Normal, "SuccessfulCreate", &text);
-                    Ok(())
-                }
-                Err(error) => {
-                    self.expectations.created(&name);
-                    if skeleton::is_terminating(&error) {
-                        // Nothing can be created any more, and the set will be deleted too.
-                        return Ok(());
-                    }
-                    let text = format!("Error creating: {}", skeleton::message(&error));
-                    self.context.recorder.event(&reference, EventType::Warning, "FailedCreate", &text);
-                    Err(Error::Client(error))
-                }
+        let mut pod = template::pod(pod_template, &key.namespace, template::controller_ref(&**set));
+        if let Some(original) = original {
+            pod.metadata.annotations.get_or_insert_default().insert(SPARE_FOR.into(), original.name.to_string());
+        }
+        let name = ObjectKey::new(&key.namespace, pod.metadata.name.as_deref().unwrap_or(""));
+        self.expectations.expect_creation(key, name.clone());
+        let outcome = api.create(&PostParams::default(), &pod).await.map(|pod| pod.metadata.name.unwrap_or_default());
+        if let Err(error) = &outcome {
+            self.expectations.created(&name);
+            if skeleton::is_terminating(error) {
+                // Nothing can be created any more, and the set will be deleted too.
+                return Ok(());
             }
-        })
-        .await
+        }
+        let (kind, reason, text) = creation_event(&outcome, original);
+        self.context.recorder.event(&client::recorder::reference(&**set), kind, reason, &text);
+        Ok(outcome.map(drop)?)
     }
 
     async fn delete(&self, key: &ObjectKey, set: &Arc<K>, doomed: Vec<Arc<SlimPod>>) -> Result<(), Error> {
@@ -239,5 +255,16 @@ impl<K: ReplicaKind> Controller<K> {
             Err(error) if skeleton::is_not_found(&error) => Ok(()),
             outcome => Ok(outcome.map(|_| ())?),
         }
+    }
+}
+
+/// `outcome` has the name of the new pod.
+fn creation_event(outcome: &kube::Result<String>, original: Option<&SlimPod>) -> (EventType, &'static str, String) {
+    let spare = original.map(|original| format!("spare for {} on the lost node {}", original.name, original.node_name));
+    match (outcome.as_ref().map_err(skeleton::message), spare) {
+        (Ok(name), None) => (EventType::Normal, "SuccessfulCreate", format!("Created pod: {name}")),
+        (Ok(name), Some(spare)) => (EventType::Normal, "SpareCreated", format!("Created pod {name} as a {spare}")),
+        (Err(why), None) => (EventType::Warning, "FailedCreate", format!("Error creating: {why}")),
+        (Err(why), Some(spare)) => (EventType::Warning, "NoSpare", format!("Cannot create a {spare}: {why}")),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::kind::{ReplicaCondition, ReplicaKind, ReplicaStatus};
+use super::spare::plan::Stranded;
 use crate::pod::SlimPod;
 
 /// Number of pods to create (positive) or to delete (negative).
@@ -18,6 +19,7 @@ pub(super) fn lacks<K: ReplicaKind>(set: &K, pods: &[Arc<SlimPod>]) -> i64 {
 pub(super) fn status<K: ReplicaKind>(
     set: &K,
     pods: &[Arc<SlimPod>],
+    stranded: &Stranded,
     failure: Option<(&str, i64)>,
     now: Timestamp,
 ) -> ReplicaStatus {
@@ -30,7 +32,8 @@ pub(super) fn status<K: ReplicaKind>(
         replicas: to_i32(active.len()),
         fully_labeled: count(&labeled),
         ready: count(&SlimPod::is_ready),
-        available: count(&|pod| pod.is_available(set.min_ready_seconds(), now)),
+        // A rollout must not give up a live pod because it relies on a stranded one.
+        available: count(&|pod| pod.is_available(set.min_ready_seconds(), now) && !stranded.has(pod)),
         terminating: K::COUNTS_TERMINATING
             .then(|| to_i32(pods.iter().filter(|p| p.is_deleting() && !p.is_finished()).count())),
         observed_generation: set.metadata().generation,
@@ -138,7 +141,7 @@ mod tests {
             pod(Some("r"), json!({ "/metadata/labels": { "a": "b" } })),
         ];
         assert_eq!(lacks(&set(3, Value::Null), &pods), 1);
-        let status = status(&set(3, Value::Null), &pods, None, at(5));
+        let status = status(&set(3, Value::Null), &pods, &Stranded::default(), None, at(5));
         assert_eq!((status.replicas, status.fully_labeled, status.ready, status.available), (2, 1, 2, 0));
         assert_eq!(status.observed_generation, Some(3));
         assert_eq!(next_available(&set(3, Value::Null), &pods, at(4)), Some(Duration::from_secs(6)));
@@ -146,13 +149,20 @@ mod tests {
     }
 
     #[test]
+    fn a_stranded_pod_is_not_available() {
+        let pods = [pod(Some("r"), json!({})), pod(Some("r"), json!({ "/metadata/name": "lost" }))];
+        let status = status(&set(2, Value::Null), &pods, &Stranded::of(&pods[1..]), None, at(60));
+        assert_eq!((status.replicas, status.ready, status.available), (2, 2, 1));
+    }
+
+    #[test]
     fn a_refusal_is_a_condition_until_it_is_over() {
         let none = set(2, Value::Null);
-        let failed = status(&none, &[], Some(("exceeded quota", 2)), at(0));
+        let failed = status(&none, &[], &Stranded::default(), Some(("exceeded quota", 2)), at(0));
         assert_eq!(failed.conditions[0].reason.as_deref(), Some("FailedCreate"));
         let mut next = none.clone();
         next.set_status(&failed);
-        assert_eq!(status(&next, &[], Some(("other text", 2)), at(9)), failed);
-        assert!(status(&next, &[], None, at(9)).conditions.is_empty());
+        assert_eq!(status(&next, &[], &Stranded::default(), Some(("other text", 2)), at(9)), failed);
+        assert!(status(&next, &[], &Stranded::default(), None, at(9)).conditions.is_empty());
     }
 }

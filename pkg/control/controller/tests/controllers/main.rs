@@ -20,6 +20,7 @@ mod policy_types;
 mod quotas;
 mod running;
 mod service_cidrs;
+mod spares;
 mod volumes;
 mod volumes_at_random;
 mod workloads;

@@ -35,7 +35,13 @@ pub fn follow_suspicion(node: &Informer<Node>, suspected: Arc<Notify>) -> Handle
 
 /// Renews the Lease until dropped, and at once if the node is `suspected`, which a heartbeat refutes. Notifies `returned`
 /// after missed heartbeats, because the node may count as lost.
-pub async fn run(client: client::Client, node: String, timings: Timings, returned: Arc<Notify>, suspected: Arc<Notify>) {
+pub async fn run(
+    client: client::Client,
+    node: String,
+    timings: Timings,
+    returned: Arc<Notify>,
+    suspected: Arc<Notify>,
+) {
     let leases: Api<Lease> = Api::namespaced(client.clone(), NAMESPACE);
     let mut renewed = Instant::now();
     loop {
@@ -79,4 +85,41 @@ async fn set_owner(client: &client::Client, leases: &Api<Lease>, node: &str) -> 
     let owner = json!({"apiVersion": "v1", "kind": "Node", "name": node, "uid": found.metadata.uid});
     let patch = Patch::Merge(json!({"metadata": {"ownerReferences": [owner]}}));
     leases.patch(node, &PatchParams::default(), &patch).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use client::{Informers, Scope};
+    use component_base::Shutdown;
+    use failover::suspicion::TAINT;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_suspected_node_sends_a_heartbeat_at_once() {
+        let (beats, mut seen) = tokio::sync::mpsc::channel(8);
+        let server = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let beats = beats.clone();
+            async move {
+                let spec = json!({"taints": [{"key": TAINT, "effect": "NoSchedule"}]});
+                let mut body =
+                    json!({"metadata": {"resourceVersion": "5"}, "items": [{"metadata": {"name": "n"}, "spec": spec}]});
+                if request.method() == http::Method::PATCH {
+                    beats.send(Instant::now()).await.unwrap();
+                    body = json!({"metadata": {"ownerReferences": []}});
+                } else if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
+                    std::future::pending::<()>().await;
+                }
+                let body = http_body_util::Full::new(bytes::Bytes::from(body.to_string()));
+                Ok::<_, std::io::Error>(http::Response::new(body))
+            }
+        });
+        let (client, suspected) = (client::in_process(server, "default"), Arc::new(Notify::new()));
+        tokio::spawn(run(client.clone(), "n".into(), Timings::default(), Arc::default(), suspected.clone()));
+        let first = seen.recv().await.unwrap();
+        let node = Informers::new(client, Shutdown::new()).get::<Node>(Scope::object("", "n"));
+        let _following = follow_suspicion(&node, suspected);
+        assert_eq!(seen.recv().await, Some(first));
+        assert!(seen.recv().await.unwrap() > first);
+    }
 }

@@ -46,6 +46,7 @@ pub struct Options {
     pub cluster_cidr: Option<PerFamily<IpNet>>,
     /// The controllers' clock; by default the system's.
     pub clock: Option<Arc<dyn Clock>>,
+    pub lacks_spare_pods: bool,
     pub nodes: Nodes,
     pub faults: Faults,
     /// Objects, with their collections, that exist before the controllers start.
@@ -67,7 +68,7 @@ pub async fn start_with(options: Options) -> (Api, Shutdown) {
 
 /// Starts the server. The controllers, which this configuration starts, act each under its own account.
 pub async fn prepare(options: Options) -> (Api, controller::Config) {
-    let Options { quota_usage, local_storage, load_balancer, cluster_cidr, clock, nodes, faults, before } = options;
+    let Options { quota_usage, local_storage, load_balancer, cluster_cidr, clock, lacks_spare_pods, nodes, faults, before } = options;
     let api = Api::start().await;
     for (collection, object) in before {
         let created = api.post(collection, &object).await;
@@ -94,6 +95,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         root_ca_pem: api.pki.server_ca().cert_pem(),
         timings: Timings::default(),
         node_grace: controller::NODE_GRACE,
+        spare_pods: (!lacks_spare_pods).then(controller::SparePods::default),
         ended_pods_max: controller::ENDED_PODS_MAX,
         quota_usage,
         local_storage,

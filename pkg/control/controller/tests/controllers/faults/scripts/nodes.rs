@@ -7,7 +7,7 @@ use super::{NODES, PODS, Script, named, pod_spec, ready};
 const NODE: &str = "/api/v1/nodes/CASE";
 
 pub fn all() -> Vec<Script> {
-    vec![unready_node(), evicted_pod(), node_out_of_service(), pod_range(), time_to_live()]
+    vec![unready_node(), returned_node(), evicted_pod(), node_out_of_service(), pod_range(), time_to_live()]
 }
 
 fn node() -> Value {
@@ -36,6 +36,17 @@ fn unready_node() -> Script {
         .until(NODE, json!({ "spec": { "taints": [taint("NoSchedule"), taint("NoExecute")] } }))
         .merge("/api/v1/nodes/CASE/status", ready())
         .until(NODE, json!({ "spec": { "taints": null } }))
+}
+
+/// No server reports it any more.
+fn returned_node() -> Script {
+    let server = json!({ "name": "CASE-server", "labels": { "node-role.kubernetes.io/control-plane": "true" } });
+    let taints = |effect: &str| json!({ "taints": [{ "key": "coracle.io/suspected", "effect": effect }] });
+    Script::new("node-suspicion-controller")
+        .give(NODES, json!({ "metadata": server }))
+        .create(NODES, named("CASE", taints("NoSchedule")))
+        .merge("/api/v1/nodes/CASE/status", ready())
+        .until(NODE, json!({ "spec": taints("PreferNoSchedule") }))
 }
 
 fn evicted_pod() -> Script {
