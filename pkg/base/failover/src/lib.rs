@@ -3,6 +3,7 @@
 //! Controllers, the kubelet and the command line all ask here, so that they cannot disagree. It does no I/O.
 //! Start reading at [`choice`].
 
+pub mod boot;
 pub mod choice;
 pub mod spare;
 pub mod storage;

@@ -1,6 +1,8 @@
 //! Where the data of a volume lives, and so which machines can reach it.
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PodSpec, Volume};
+use std::borrow::Borrow;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec, Volume};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
@@ -18,7 +20,7 @@ pub enum Reach {
 
 impl Reach {
     /// `bound` finds the PersistentVolume of a claim by the claim's name.
-    pub fn of<V: std::borrow::Borrow<PersistentVolume>>(volume: &Volume, bound: impl Fn(&str) -> Option<V>) -> Self {
+    pub fn of<V: Borrow<PersistentVolume>>(volume: &Volume, bound: impl Fn(&str) -> Option<V>) -> Self {
         match &volume.persistent_volume_claim {
             Some(claim) => bound(&claim.claim_name).map_or(Self::Unknown, |found| Self::of_persistent(found.borrow())),
             None if volume.host_path.is_some() => Self::HostPath,
@@ -36,6 +38,12 @@ impl Reach {
             (false, _) => Self::Shared,
         }
     }
+}
+
+/// The pod's volumes with their reach. `bound` is as for [`Reach::of`].
+pub fn reaches<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str) -> Option<V>) -> Vec<(&Volume, Reach)> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.map(|volume| (volume, Reach::of(volume, &bound))).collect()
 }
 
 pub fn outlives_the_pod(volume: &Volume) -> bool {

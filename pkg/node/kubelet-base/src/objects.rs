@@ -61,6 +61,11 @@ impl Kind {
             Self::CertificateRequest => "podcertificaterequests",
         }
     }
+
+    /// The name of an object's stored copy.
+    fn file(self, name: &str) -> String {
+        format!("{}-{name}", self.as_str())
+    }
 }
 
 type Reference = (Kind, String);
@@ -173,7 +178,7 @@ impl Objects {
             let (kind, name) = missing();
             return Err(ObjectError::NoServer { kind, name });
         };
-        let file = format!("{}-{name}", kind.as_str());
+        let file = kind.file(name);
         let given = self.given.as_ref().filter(|_| !informer.is_synced());
         let kept = given.and_then(|given| given.recall::<T>(&file));
         let deadline = if kept.is_some() { self.since + PATIENCE_WITH_KEPT } else { Instant::now() + FIRST_ANSWER };
@@ -204,6 +209,12 @@ impl Objects {
         });
         held.informer.downcast_ref::<Informer<T>>().cloned()
     }
+}
+
+/// The stored copy of the PersistentVolume to which a claim of the pod is bound.
+pub fn saved_volume(given: &Given, claim: &str) -> Option<PersistentVolume> {
+    let claim: PersistentVolumeClaim = given.recall(&Kind::Claim.file(claim))?;
+    given.recall(&Kind::Volume.file(&claim.spec?.volume_name?))
 }
 
 fn optional_or<T>(found: Result<Arc<T>, ObjectError>, optional: bool) -> Result<Option<Arc<T>>, ObjectError> {

@@ -8,9 +8,12 @@ use client::{Change, Informer};
 use component_base::clock::until_beat;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::checkpoint::{Checkpoint, PATIENCE_WITH_KEPT};
+use kubelet_base::objects::saved_volume;
 use kubelet_base::pod::PodExt as _;
 
 use crate::kubelet::{Kubelet, Source};
+use crate::runtime::PodRuntimeStatus;
+use crate::runtime::observe::observe;
 
 /// The delay before pods are saved again after a failure, as on a full disk.
 const SAVE_RETRY: Duration = Duration::from_secs(10);
@@ -20,11 +23,14 @@ pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
     let Some(checkpoint) = &kubelet.checkpoint else { return };
     let mut changes = pods.subscribe();
     if tokio::time::timeout(PATIENCE_WITH_KEPT, pods.synced()).await.is_err() {
-        for pod in checkpoint.load() {
-            tracing::info!(pod = pod.describe(), "no API server is reachable; running pod from its checkpoint");
-            kubelet.upsert(Arc::new(pod), Source::Checkpoint);
+        let without_server = async {
+            run_saved(&kubelet, checkpoint).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = pods.synced() => {}
+            () = without_server => {}
         }
-        pods.synced().await;
     }
     drop_unknown(&kubelet, checkpoint, &pods);
     let mut all_saved = true;
@@ -34,6 +40,32 @@ pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
             () = tokio::time::sleep(until_beat(SAVE_RETRY)), if !all_saved => {
                 all_saved = pods.store().list().iter().all(|pod| checkpoint.save(pod));
             }
+        }
+    }
+}
+
+/// Runs the saved pods, except those that may have a successor on another node.
+async fn run_saved(kubelet: &Kubelet, checkpoint: &Checkpoint) {
+    let needs_server = |pod: &Pod| {
+        let given = checkpoint.of(pod.uid());
+        failover::boot::needs_server(pod, |claim| saved_volume(given.as_ref()?, claim))
+    };
+    let run = |pod: Pod| {
+        tracing::info!(pod = pod.describe(), "no API server is reachable; running pod from its checkpoint");
+        kubelet.upsert(Arc::new(pod), Source::Checkpoint);
+    };
+    let (movable, others): (Vec<Pod>, Vec<Pod>) = checkpoint.load().into_iter().partition(needs_server);
+    others.into_iter().for_each(run);
+    for pod in movable {
+        // A ready sandbox shows that only Coracle was restarted, not the machine.
+        let observed = observe(&*kubelet.runtime, pod.uid(), &PodRuntimeStatus::default()).await;
+        if observed.is_ok_and(|status| status.ready_sandbox().is_some()) {
+            run(pod);
+        } else {
+            tracing::warn!(
+                pod = pod.describe(),
+                "pod waits for an API server, because it may have moved to another node"
+            );
         }
     }
 }

@@ -105,6 +105,58 @@ async fn the_status_of_a_pod_is_compared_with_the_servers() {
     }
 }
 
+/// Saves the pod of a StatefulSet.
+fn save_stateful(bench: &Bench) -> Value {
+    let mut pod = pod("1");
+    pod["metadata"]["ownerReferences"] = json!([{"kind": "StatefulSet", "name": "db"}]);
+    let checkpoint = bench.kubelet.checkpoint.as_ref().expect("a checkpoint");
+    checkpoint.save(&serde_json::from_value(pod.clone()).expect("a pod"));
+    bench.kubelet.given("healed").expect("a checkpoint").keep("services", &json!({}));
+    pod
+}
+
+fn follow_pods(bench: &Bench) {
+    tokio::spawn(run(bench.kubelet.clone(), bench.kubelet.bound.clone().expect("a watch")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_boot_the_pod_of_a_stateful_set_waits_for_a_server() {
+    let server = Server::default();
+    let bench = server.kubelet();
+    let pod = save_stateful(&bench);
+    follow_pods(&bench);
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    assert!(!bench.kubelet.has_worker("healed"));
+    server.set("pods", pod);
+    bench.until("running", |b| b.phase("healed") == "Running").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_restart_the_running_pod_of_a_stateful_set_is_looked_after() {
+    let bench = Server::default().kubelet();
+    let pod = serde_json::from_value(save_stateful(&bench)).expect("a pod");
+    let kubelet = &bench.kubelet;
+    let users = crate::userns::of_node();
+    let sandbox = crate::runtime::sandbox::sandbox_config(&pod, 0, &kubelet.config, &kubelet.cgroups, &users);
+    kubelet.runtime.run_pod_sandbox(sandbox, "").await.expect("a sandbox");
+    follow_pods(&bench);
+    bench.until("running", |b| b.phase("healed") == "Running").await;
+    assert_eq!(bench.called("run_pod_sandbox"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_volume_lets_the_pod_of_a_stateful_set_start_without_a_server() {
+    let bench = Server::default().kubelet();
+    let mut pod = save_stateful(&bench);
+    pod["spec"]["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+    bench.kubelet.checkpoint.as_ref().expect("a checkpoint").save(&serde_json::from_value(pod).expect("a pod"));
+    let given = bench.kubelet.given("healed").expect("a checkpoint");
+    given.keep("persistentvolumeclaims-data", &json!({"spec": {"volumeName": "disk"}}));
+    given.keep("persistentvolumes-disk", &json!({"spec": {"local": {"path": "/a"}, "nodeAffinity": {"required": {}}}}));
+    follow_pods(&bench);
+    bench.until("begun", |b| b.kubelet.has_worker("healed")).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_empty_list_stops_saved_pods() {
     let (server, bench) = booted_alone().await;

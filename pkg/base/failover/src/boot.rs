@@ -1,0 +1,44 @@
+//! Which saved pods a node may start when it boots and reaches no server.
+
+use std::borrow::Borrow;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+
+use crate::storage::{Reach, reaches};
+
+/// Whether the pod may have moved while the machine was off, and must not run beside its successor. `bound` finds the
+/// PersistentVolume of a claim by the claim's name.
+pub fn needs_server<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str) -> Option<V>) -> bool {
+    let reaches: Vec<Reach> = reaches(pod, bound).into_iter().map(|(_, reach)| reach).collect();
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    let must_be_alone = owners.any(|owner| owner.kind == "StatefulSet")
+        || reaches.iter().any(|reach| matches!(reach, Reach::Shared | Reach::Unknown));
+    must_be_alone && !reaches.contains(&Reach::Local)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn pods_that_must_be_alone_wait_unless_a_volume_ties_them_to_the_node() {
+        let pinned = json!({"spec": {"local": {"path": "/a"}, "nodeAffinity": {"required": {}}}});
+        let pinned: PersistentVolume = from_value(pinned).unwrap();
+        let waits = |metadata: &Value, volumes: Value| {
+            let pod = from_value(json!({"metadata": metadata, "spec": {"volumes": volumes}})).unwrap();
+            needs_server(&pod, |claim| (claim == "local").then_some(&pinned))
+        };
+        let claim = |name| json!({"persistentVolumeClaim": {"claimName": name}});
+        let (nfs, folder) = (json!({"nfs": {"server": "nas"}}), json!({"hostPath": {"path": "/a"}}));
+        let plain = json!({"ownerReferences": [{"kind": "ReplicaSet"}]});
+        assert!(!waits(&plain, json!([folder, {"emptyDir": {}}])));
+        assert!(waits(&plain, json!([nfs])));
+        assert!(waits(&plain, json!([claim("unknown")])));
+        assert!(!waits(&plain, json!([nfs, claim("local")])));
+        let stateful = json!({"ownerReferences": [{"kind": "StatefulSet"}]});
+        assert!(waits(&stateful, json!([])) && waits(&stateful, json!([folder])));
+        assert!(!waits(&stateful, json!([claim("local")])));
+    }
+}
