@@ -1,6 +1,7 @@
 //! All commands except `server` and `agent`.
 
 mod admin;
+pub mod availability;
 pub mod check_config;
 pub mod cluster;
 pub mod image;

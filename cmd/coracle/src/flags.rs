@@ -10,6 +10,7 @@ use families::PerFamily;
 use ipnet::IpNet;
 
 pub mod authentication;
+pub mod availability;
 pub mod cluster;
 pub mod config_file;
 mod config_flags;
@@ -59,6 +60,8 @@ pub enum Command {
     Cluster(cluster::ClusterArguments),
     /// Show the cluster's servers and their health; fails unless all are ready
     Status(store::StatusOptions),
+    /// Predict what the loss of each node would do to its workloads; exits with 3 if one would stay down
+    Availability(availability::AvailabilityOptions),
     /// Show the health of the store, or check the files of a stopped server
     Store(store::StoreArguments),
     /// Create, list, delete and replace join tokens

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
+use crate::commands::availability::{self, Unavailable};
 use crate::commands::{
     check_config, cluster, image, installed_programs, keys, loops, reset, settings, snapshot, status, store, token,
 };
@@ -28,6 +29,10 @@ fn main() -> ExitCode {
     }
     match run() {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.is::<Unavailable>() => {
+            eprintln!("{error}");
+            ExitCode::from(Unavailable::EXIT_CODE)
+        }
         Err(error) => {
             eprintln!("error: {error:#}");
             // As for a wrong flag.
@@ -45,6 +50,7 @@ fn run() -> anyhow::Result<()> {
             on_runtime("warn", async move { status::remove(&admin, &name).await })
         }
         Command::Status(options) => on_runtime("warn", async move { status::run(&options).await }),
+        Command::Availability(options) => on_runtime("warn", async move { availability::run(&options).await }),
         Command::Server(options) if options.reset.cluster_reset => {
             on_runtime(&options.common.log_level, async { reset::run(&options) })
         }

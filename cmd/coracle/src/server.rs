@@ -19,7 +19,7 @@ pub mod loops;
 mod lossy_links;
 mod monitoring;
 mod open_store;
-mod quota_usage;
+pub mod quota_usage;
 mod readiness;
 mod remove_deleted_servers;
 mod security;

@@ -25,7 +25,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "cel",
         ],
     ),
-    (1, &["apiextensions", "model", "schema", "structural", "raft", "client"]),
+    (1, &["apiextensions", "model", "schema", "structural", "raft", "client", "failover"]),
     (
         2,
         &[
@@ -58,7 +58,8 @@ const LAYERS: &[(u8, &[&str])] = &[
         ],
     ),
     (5, &["apiserver"]),
-    (6, &["coracle"]),
+    (6, &["availability"]),
+    (7, &["coracle"]),
 ];
 
 /// Other crates of layer 0 may use its basic machinery.
@@ -100,6 +101,7 @@ const SERVER_SIDE: &[&str] = &[
     "apiserver",
 ];
 const LOOPS: &[&str] = &[
+    "availability",
     "client",
     "device-allocation",
     "volume-binding",

@@ -40,6 +40,8 @@ pub async fn controllers(options: ControllerOptions) -> anyhow::Result<()> {
         ended_pods_max: options.monitor.ended_pods_max(),
         root_ca_pem,
         identity: identity::lease_identity(),
+        // The flags of the servers are not known here.
+        failover: None,
         // Only servers have the keys.
         signers: None,
         token_signer: None,

@@ -18,7 +18,8 @@ use super::config_values::Setting;
 use super::{Cli, config_keys, k3s};
 
 /// The commands for administrators that read the file.
-const ADMIN_COMMANDS: [&str; 9] = [
+const ADMIN_COMMANDS: [&str; 10] = [
+    "availability",
     "snapshot",
     "etcd-snapshot",
     "status",

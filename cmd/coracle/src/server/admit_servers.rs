@@ -38,6 +38,8 @@ pub struct JoinApi {
     /// Except for the time and the authorities.
     cluster: ClusterInfo,
     virtual_addresses: SharedSettings,
+    failover: availability::Settings,
+    node_name: String,
 }
 
 impl JoinApi {
@@ -72,7 +74,9 @@ impl JoinApi {
             peer_port: options.member.peer_port,
             listens: accepts_servers,
         };
-        Self { keys, members, registry, cluster, virtual_addresses: options.virtual_addresses.settings() }
+        let virtual_addresses = options.virtual_addresses.settings();
+        let failover = options.failover_settings();
+        Self { keys, members, registry, cluster, virtual_addresses, failover, node_name: context.node_name.clone() }
     }
 
     fn storage(&self) -> &Storage {
@@ -166,6 +170,8 @@ impl Joining for JoinApi {
             "members": members.iter().map(|(member, reachable)| member_value(member, *reachable)).collect::<Vec<_>>(),
             "leader": self.storage().leader(),
             "answeredBy": self.storage().node_id(),
+            "nodeName": self.node_name,
+            "failover": self.failover,
             "warnings": store_report::problems(self.storage()),
         }))
     }

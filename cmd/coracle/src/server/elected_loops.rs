@@ -51,6 +51,7 @@ pub fn start(
             ended_pods_max: options.monitor.ended_pods_max(),
             root_ca_pem: String::new(),
             identity,
+            failover: Some(options.failover_settings()),
             signers: None,
             token_signer: Some(token_signer(context.token_issuer())),
             local_storage: local_storage(options)?,

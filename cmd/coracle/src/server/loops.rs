@@ -8,6 +8,7 @@ use client::election::Timings;
 use component_base::Shutdown;
 use component_base::clock::{self, SystemClock};
 use component_base::task::supervise_to_end;
+use controller::lost_nodes::Forecast;
 use families::PerFamily;
 use ipnet::IpNet;
 use tokio::task::JoinHandle;
@@ -30,6 +31,7 @@ pub struct Controllers {
     pub ended_pods_max: usize,
     /// Distinguishes processes that want the same Lease.
     pub identity: String,
+    pub failover: Option<availability::Settings>,
     pub signers: Option<controller::Signers>,
     pub token_signer: Option<controller::TokenSigner>,
     pub local_storage: controller::LocalStorage,
@@ -50,6 +52,9 @@ pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &
         spare_pods: controllers.spare_pods,
         ended_pods_max: controllers.ended_pods_max,
         quota_usage: Some(Arc::new(AdmissionUsage)),
+        forecast: controllers.failover.map(|settings| {
+            Arc::new(availability::Events { settings, quota_usage: Arc::new(AdmissionUsage) }) as Arc<dyn Forecast>
+        }),
         signers: controllers.signers,
         token_signer: controllers.token_signer,
         local_storage: controllers.local_storage,

@@ -65,12 +65,14 @@ use tokio::task::JoinHandle;
 pub use certificates::identity::secret_name as node_identity_secret;
 pub use certificates::sign::Signers;
 pub use load_balancer::{HostPort, LoadBalancerSettings};
+pub use node::lost as lost_nodes;
 pub use node::silence::{NODE_GRACE, NODE_GRACE_MIN};
 pub use pod_gc::ENDED_MAX as ENDED_PODS_MAX;
 pub use quota::QuotaUsage;
 pub use replicaset::SparePods;
 pub use service_account_token::{SecretToken, TokenSigner};
 pub use skeleton::{ClientFor, Error};
+pub use volume::attach::is_for_one_node;
 pub use volume::local::LocalStorage;
 
 use skeleton::Context;
@@ -103,6 +105,8 @@ pub struct Config {
     pub ended_pods_max: usize,
     /// How objects count against quotas; if missing, only admission updates the status of quotas.
     pub quota_usage: Option<Arc<dyn QuotaUsage>>,
+    /// Says why pods wait on a lost node; if missing, they get no Event about it.
+    pub forecast: Option<Arc<dyn lost_nodes::Forecast>>,
     /// Signs certificates; if missing, requests wait for another signer.
     pub signers: Option<Signers>,
     /// Whether the default StorageClass is ours, and where its volumes are.
@@ -184,7 +188,9 @@ fn all(config: &Config) -> Vec<Controller> {
             let spare_pods = config.spare_pods;
             move |context| replicaset::run::<ReplicaSet>(context, spare_pods)
         }),
-        Controller::new("replication-controller", "replication-controller", |context| replicaset::run::<ReplicationController>(context, None)),
+        Controller::new("replication-controller", "replication-controller", |context| {
+            replicaset::run::<ReplicationController>(context, None)
+        }),
         Controller::new("statefulset-controller", "statefulset-controller", statefulset::run),
         Controller::new("daemon-set-controller", "daemonset-controller", daemonset::run),
         Controller::new("job-controller", "job-controller", job::run),
@@ -283,6 +289,10 @@ fn all(config: &Config) -> Vec<Controller> {
     if let Some(usage) = config.quota_usage.clone() {
         let run = move |context| quota::run(context, usage.clone());
         all.push(Controller::new("resourcequota-controller", "resourcequota-controller", run));
+    }
+    if let Some(forecast) = config.forecast.clone() {
+        // A forecast lists many kinds, which only the client of the whole process may do.
+        all.push(Controller::new(None, node::lost::NAME, move |context| node::lost::run(context, forecast.clone())));
     }
     if let Some(settings) = config.load_balancer.clone() {
         all.push(Controller::new("service-controller", load_balancer::NAME, move |context| {

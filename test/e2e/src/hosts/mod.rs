@@ -6,6 +6,7 @@
 
 mod addresses;
 pub mod application;
+mod availability;
 mod backup;
 mod balancers;
 mod clocks;

@@ -3,6 +3,7 @@
 pub mod eviction;
 pub mod ipam;
 pub mod lifecycle;
+pub mod lost;
 mod plan;
 pub mod silence;
 pub mod suspicion;

@@ -297,8 +297,8 @@ fn is_for(one: &Attachment, volume: &Volume) -> bool {
     volume.csi.as_deref().is_some_and(|csi| name(csi) == *one.name())
 }
 
-/// Upstream's rule: a single mode for several nodes is enough.
-fn is_for_one_node(volume: &Volume) -> bool {
+/// Whether only one node at a time may have the volume. As upstream, a single mode for several nodes is enough.
+pub fn is_for_one_node(volume: &Volume) -> bool {
     let has = |mode: &str| volume.modes.contains([mode].into_iter().collect());
     !has("ReadOnlyMany") && !has("ReadWriteMany")
 }

@@ -68,7 +68,17 @@ pub async fn start_with(options: Options) -> (Api, Shutdown) {
 
 /// Starts the server. The controllers, which this configuration starts, act each under its own account.
 pub async fn prepare(options: Options) -> (Api, controller::Config) {
-    let Options { quota_usage, local_storage, load_balancer, cluster_cidr, clock, lacks_spare_pods, nodes, faults, before } = options;
+    let Options {
+        quota_usage,
+        local_storage,
+        load_balancer,
+        cluster_cidr,
+        clock,
+        lacks_spare_pods,
+        nodes,
+        faults,
+        before,
+    } = options;
     let api = Api::start().await;
     for (collection, object) in before {
         let created = api.post(collection, &object).await;
@@ -98,6 +108,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         spare_pods: (!lacks_spare_pods).then(controller::SparePods::default),
         ended_pods_max: controller::ENDED_PODS_MAX,
         quota_usage,
+        forecast: None,
         local_storage,
         load_balancer,
         signers: Some(controller::Signers {

@@ -1,0 +1,41 @@
+//! Whether the nodes that may get a pod can also get its images.
+//!
+//! No registry is asked. An image that was pulled has a digest of its repository, and is taken to be there still.
+
+use k8s_openapi::api::core::v1::{Container, Node, Pod};
+use kubelet_images::import::full_name;
+
+use crate::fate::Obstacle;
+use crate::snapshot::Snapshot;
+
+fn has(node: &Node, image: &str) -> bool {
+    let images = node.status.iter().flat_map(|status| status.images.iter().flatten());
+    images.flat_map(|known| known.names.iter().flatten()).any(|name| name == image)
+}
+
+fn was_imported(pod: &Pod, container: &Container) -> bool {
+    let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
+    let status = lists.flatten().flatten().find(|status| status.name == container.name);
+    status.is_some_and(|status| !status.image_id.is_empty() && !status.image_id.contains('@'))
+}
+
+/// The scheduler does not look at images, so each of the `candidates` must be able to get them.
+pub fn obstacle(snapshot: &Snapshot, pod: &Pod, candidates: &[String], are_shared: bool) -> Option<Obstacle> {
+    let spec = pod.spec.as_ref()?;
+    spec.init_containers.iter().flatten().chain(&spec.containers).find_map(|container| {
+        let is_never_pulled = match container.image_pull_policy.as_deref() {
+            Some("Never") => true,
+            Some("Always") => return None,
+            _ if was_imported(pod, container) => false,
+            _ => return None,
+        };
+        let image = full_name(container.image.as_deref()?);
+        let is_on = |name: &String| snapshot.nodes.get(name).is_some_and(|node| has(node, &image));
+        let stays = |name: &&String| Some(*name) != spec.node_name.as_ref() && !snapshot.is_lost(name);
+        if are_shared && !is_never_pulled && snapshot.nodes.keys().filter(stays).any(is_on) {
+            return None;
+        }
+        let missing_on: Vec<String> = candidates.iter().filter(|name| !is_on(name)).cloned().collect();
+        (!missing_on.is_empty()).then_some(Obstacle::Image { image, missing_on, is_never_pulled })
+    })
+}

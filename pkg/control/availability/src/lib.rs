@@ -1,0 +1,26 @@
+//! Predicts what the loss of a node does to each workload, for `coracle availability` and for the Events of pods that
+//! wait on a lost node.
+//!
+//! It has few rules of its own: it asks the crate `failover`, the controllers and the scheduler's plugins, so that it
+//! cannot disagree with them. [`read`] lists the objects, and the rest is pure. Start reading at [`loss`].
+
+mod events;
+mod fate;
+mod images;
+mod loss;
+mod placement;
+mod quota;
+mod read;
+mod report;
+mod settings;
+mod snapshot;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use events::Events;
+pub use loss::predict;
+pub use read::{Error, read};
+pub use report::Report;
+pub use settings::{Server, Settings};
+pub use snapshot::{Focus, Snapshot};

@@ -1,0 +1,224 @@
+//! The way on which each pod of one lost node moves, if any.
+
+use std::time::Duration;
+
+use controller::{QuotaUsage, lost_nodes};
+use failover::spare::{self, Refusal};
+use failover::storage::Reach;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::detection::Detection;
+use crate::fate::{Fate, NoSpare, Obstacle, Way};
+use crate::images;
+use crate::placement::Placement;
+use crate::quota::{OldPod, Quotas};
+use crate::settings::Settings;
+use crate::snapshot::{ActivePod, Snapshot};
+
+/// For a new leader of the controllers, scheduling, and the start of a pod whose image is there.
+const START: Duration = Duration::from_secs(5);
+
+pub struct LostPod<'a> {
+    pub active: &'a ActivePod,
+    pub whole: &'a Pod,
+    /// Its replacement exists, so the quotas have admitted it.
+    pub has_successor: bool,
+}
+
+/// What is known about a pod so far.
+enum Step {
+    Done(Fate),
+    Spare,
+    Eviction(NoSpare),
+}
+
+pub struct Moves<'a, 'b> {
+    snapshot: &'a Snapshot,
+    settings: &'a Settings,
+    node: &'a str,
+    placement: &'a mut Placement<'b>,
+    quotas: Quotas<'a>,
+    detection: Detection,
+}
+
+/// The kind of the pod's controller, if Kubernetes' own controllers know it.
+fn built_in_kind(pod: &ActivePod) -> Option<&str> {
+    let controller = pod.controller.as_ref()?;
+    ["v1", "apps/v1", "batch/v1"].contains(&&*controller.api_version).then_some(&controller.kind)
+}
+
+fn is_part_of_node(pod: &ActivePod) -> bool {
+    matches!(built_in_kind(pod), Some("DaemonSet" | "Node"))
+}
+
+/// Nothing moves.
+pub fn without_majority(lost: &[LostPod<'_>]) -> Vec<Fate> {
+    let stays = |pod: &LostPod<'_>| match is_part_of_node(pod.active) {
+        true => Fate::EndsWithNode,
+        false => Fate::StaysDown(Obstacle::NoMajority),
+    };
+    lost.iter().map(stays).collect()
+}
+
+impl<'a, 'b> Moves<'a, 'b> {
+    pub fn new(
+        snapshot: &'a Snapshot,
+        settings: &'a Settings,
+        usage: &'a dyn QuotaUsage,
+        node: &'a str,
+        placement: &'a mut Placement<'b>,
+    ) -> Self {
+        let detection = Detection::of(node, snapshot, settings);
+        Self { snapshot, settings, node, placement, quotas: Quotas::new(&snapshot.quotas, usage), detection }
+    }
+
+    /// The fates are parallel to `pods`.
+    pub fn play(mut self, pods: &[LostPod<'_>]) -> Vec<Fate> {
+        let mut steps: Vec<Step> = pods.iter().map(|pod| self.first_step(pod)).collect();
+        for (pod, step) in pods.iter().zip(&mut steps).filter(|(_, step)| matches!(step, Step::Spare)) {
+            *step = self.spare(pod);
+        }
+        let last = |(pod, step)| match step {
+            Step::Done(fate) => fate,
+            Step::Eviction(why) => self.evict(pod, why).unwrap_or_else(Fate::StaysDown),
+            Step::Spare => unreachable!("these have moved above"),
+        };
+        pods.iter().zip(steps).map(last).collect()
+    }
+
+    fn first_step(&self, pod: &LostPod<'_>) -> Step {
+        let down = |obstacle| Step::Done(Fate::StaysDown(obstacle));
+        if is_part_of_node(pod.active) {
+            return Step::Done(Fate::EndsWithNode);
+        }
+        let Some(controller) = &pod.active.controller else { return down(Obstacle::BarePod) };
+        if let Some(claim) = self.local_claim(pod) {
+            return down(Obstacle::LocalVolume(claim));
+        }
+        let Some(owner) = self.snapshot.owner(pod.active) else {
+            return Step::Done(Fate::Unknown(controller.kind.clone()));
+        };
+        if owner.names_a_node {
+            return down(Obstacle::NodeName);
+        }
+        if owner.has_no_retries {
+            return down(Obstacle::JobFails);
+        }
+        if controller.kind == "StatefulSet" {
+            return down(Obstacle::StatefulSet);
+        }
+        if owner.waits_for_the_end {
+            return down(Obstacle::JobWaits);
+        }
+        self.no_spare(pod).map_or(Step::Spare, Step::Eviction)
+    }
+
+    /// The claims of the pod that outlive it, with their volumes.
+    fn bound(&self, pod: &LostPod<'_>) -> impl Iterator<Item = (String, &'a volume_binding::Volume)> {
+        let snapshot = self.snapshot;
+        let lasting = pod.active.scheduled.claims().filter(|(_, is_ephemeral)| !is_ephemeral);
+        lasting.filter_map(move |(key, _)| Some((key.name.to_string(), &*snapshot.bound(&key.namespace, &key.name)?.1)))
+    }
+
+    /// A claim whose volume no other node can reach, whichever driver made it.
+    fn local_claim(&self, pod: &LostPod<'_>) -> Option<String> {
+        let mut local = self.bound(pod).filter(|(_, volume)| {
+            let mut others = self.snapshot.scheduled_nodes.iter().filter(|(name, _)| *name != self.node);
+            volume.affinity.as_ref().is_some_and(|affinity| !others.any(|(_, node)| node.is_in(affinity)))
+        });
+        local.next().map(|(claim, _)| claim)
+    }
+
+    fn no_spare(&self, pod: &LostPod<'_>) -> Option<NoSpare> {
+        let Some(deployment) = self.snapshot.deployment(pod.active) else { return Some(NoSpare::NoDeployment) };
+        let (unknown, name) = (ObjectMeta::default(), &pod.active.scheduled.metadata.namespace);
+        let namespace = self.snapshot.namespaces.get(name).unwrap_or(&unknown);
+        match spare::refusal(deployment, namespace, self.settings.default_toleration_seconds.into()) {
+            Some(Refusal::WritableVolume(volume)) if self.is_host_path(pod, &volume) => Some(NoSpare::HostPath(volume)),
+            Some(refusal) => Some(NoSpare::Refused(refusal)),
+            None if !self.settings.makes_spares => Some(NoSpare::SwitchedOff),
+            None if self.detection.is_mass_failure => Some(NoSpare::MassFailure),
+            None => None,
+        }
+    }
+
+    fn is_host_path(&self, pod: &LostPod<'_>, name: &str) -> bool {
+        let namespace = &pod.active.scheduled.metadata.namespace;
+        let bound = |claim: &str| self.snapshot.bound(namespace, claim).map(|(volume, _)| volume);
+        let mut volumes = pod.whole.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        volumes.any(|volume| volume.name == name && Reach::of(volume, bound) == Reach::HostPath)
+    }
+
+    fn spare(&mut self, pod: &LostPod<'_>) -> Step {
+        if let Some(quota) = self.refusing_quota(pod, OldPod::Counts) {
+            return Step::Eviction(NoSpare::Quota(quota));
+        }
+        if let Some(claim) = self.attached_claim(pod) {
+            return Step::Done(Fate::StaysDown(Obstacle::AttachedVolume(claim)));
+        }
+        match self.replace(pod, self.detection.after + START, Way::Spare) {
+            Ok(fate) => {
+                self.charge(pod, OldPod::Counts);
+                Step::Done(fate)
+            }
+            // It may fit when the old pod is being deleted.
+            Err(Obstacle::NoMatchingNode(reasons)) => Step::Eviction(NoSpare::Placement(reasons)),
+            Err(obstacle) => Step::Done(Fate::StaysDown(obstacle)),
+        }
+    }
+
+    /// The old pod stays in the API until its node confirms its end, and so keeps its volumes and its name.
+    fn evict(&mut self, pod: &LostPod<'_>, why: NoSpare) -> Result<Fate, Obstacle> {
+        let spec = pod.whole.spec.as_ref();
+        let tolerations = spec.and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
+        let tolerated = lost_nodes::tolerated(tolerations).ok_or(Obstacle::NeverEvicted)?;
+        if !self.detection.evicts && self.snapshot.nodes.len() > 1 {
+            return Err(Obstacle::EvictionsHalted);
+        }
+        if let Some(claim) = self.attached_claim(pod) {
+            return Err(Obstacle::AttachedVolume(claim));
+        }
+        if let Some(quota) = self.refusing_quota(pod, OldPod::Expired) {
+            return Err(Obstacle::Quota(quota));
+        }
+        let mut after = Duration::from_secs(self.settings.node_grace_seconds).saturating_add(tolerated);
+        if self.refusing_quota(pod, OldPod::Counts).is_some() {
+            let grace = spec.and_then(|spec| spec.termination_grace_period_seconds).unwrap_or_default();
+            after = after.saturating_add(Duration::from_secs(grace.unsigned_abs()));
+        }
+        self.placement.evict(&pod.active.scheduled, pod.whole);
+        let fate = self.replace(pod, after, Way::Eviction(why))?;
+        self.charge(pod, OldPod::Expired);
+        Ok(fate)
+    }
+
+    /// A claim whose volume is attached to the lost node, and cannot be attached to a second one.
+    fn attached_claim(&self, pod: &LostPod<'_>) -> Option<String> {
+        let mut attached = self.bound(pod).filter(|(_, volume)| {
+            controller::is_for_one_node(volume)
+                && self.snapshot.attachments.contains(&(volume.name.to_string(), self.node.to_owned()))
+        });
+        attached.next().map(|(claim, _)| claim)
+    }
+
+    fn refusing_quota(&self, pod: &LostPod<'_>, old: OldPod) -> Option<String> {
+        if pod.has_successor { None } else { self.quotas.refusing(pod.whole, old) }
+    }
+
+    fn charge(&mut self, pod: &LostPod<'_>, old: OldPod) {
+        if !pod.has_successor {
+            self.quotas.charge(pod.whole, old);
+        }
+    }
+
+    /// Gives the replacement a node. One that lacks its image takes room all the same.
+    fn replace(&mut self, pod: &LostPod<'_>, after: Duration, way: Way) -> Result<Fate, Obstacle> {
+        let place = self.placement.find(pod.whole)?;
+        let lacking = images::obstacle(self.snapshot, pod.whole, &place.candidates, self.settings.shares_images);
+        let victims = place.victims.iter().map(|victim| &victim.metadata);
+        let preempts = victims.map(|victim| format!("{}/{}", victim.namespace, victim.name)).collect();
+        self.placement.take(place);
+        lacking.map_or(Ok(Fate::Returns { after, way, preempts }), Err)
+    }
+}

@@ -1,0 +1,47 @@
+//! Lists the objects of a snapshot.
+
+use apimachinery::meta::ObjectExt as _;
+use client::{Client, raw};
+use serde_json::Value;
+
+use crate::snapshot::{Focus, Snapshot};
+
+/// The number of objects in one response.
+const PAGE: usize = 500;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot list {resource}: {}", explain(.cause))]
+    List { resource: &'static str, cause: kube::Error },
+    #[error("cannot read a list of {resource}: {cause}")]
+    Decode { resource: &'static str, cause: serde_json::Error },
+}
+
+fn explain(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        other => raw::root_cause(other),
+    }
+}
+
+pub async fn read(client: &Client, focus: Focus) -> Result<Snapshot, Error> {
+    let mut snapshot = Snapshot::new(focus);
+    for (group, resource) in Snapshot::RESOURCES {
+        let undecodable = |cause| Error::Decode { resource, cause };
+        let first = format!("{group}/{resource}?limit={PAGE}");
+        let mut path = first.clone();
+        loop {
+            let text = raw::get(client, &path).await.map_err(|cause| Error::List { resource, cause })?;
+            let page: Value = serde_json::from_str(&text).map_err(undecodable)?;
+            page.array_at("items").iter().try_for_each(|item| snapshot.add(resource, item)).map_err(undecodable)?;
+            match page.meta_str("continue") {
+                "" => break,
+                token => {
+                    path = format!("{first}&continue=");
+                    client::percent_encode(token, &mut path);
+                }
+            }
+        }
+    }
+    Ok(snapshot)
+}

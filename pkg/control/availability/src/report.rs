@@ -1,0 +1,119 @@
+//! The result of a prediction. Its JSON is the output of `coracle availability -o json`.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::fate::{Explanation, Fate};
+use crate::snapshot::Workload;
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub nodes: Vec<NodeReport>,
+    /// What the prediction could not take into account.
+    pub notes: Vec<String>,
+}
+
+/// The effects of losing one node, while all others stay as they are.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeReport {
+    pub name: String,
+    pub lost_already: bool,
+    pub ends_majority: bool,
+    /// The worst first.
+    pub workloads: Vec<WorkloadReport>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct WorkloadReport {
+    #[serde(flatten)]
+    pub workload: Workload,
+    #[serde(flatten)]
+    pub verdict: Verdict,
+    /// The pods that the loss takes away.
+    pub pods: Vec<PodReport>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct PodReport {
+    pub name: String,
+    #[serde(skip)]
+    pub uid: String,
+    #[serde(flatten)]
+    pub verdict: Verdict,
+}
+
+/// From the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Outcome {
+    StaysUp,
+    EndsWithNode,
+    Returns,
+    Unknown,
+    StaysDown,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Verdict {
+    pub outcome: Outcome,
+    /// From the loss to the start of the new pod.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after_seconds: Option<u64>,
+    pub reason: &'static str,
+    pub message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+}
+
+impl Verdict {
+    pub(crate) fn of(fate: &Fate, node: &str) -> Self {
+        let (outcome, after_seconds) = match fate {
+            Fate::Returns { after, .. } => (Outcome::Returns, Some(after.as_secs())),
+            Fate::StaysDown(_) => (Outcome::StaysDown, None),
+            Fate::EndsWithNode => (Outcome::EndsWithNode, None),
+            Fate::Unknown(_) => (Outcome::Unknown, None),
+        };
+        let Explanation { reason, message, remedy } = fate.explain(node);
+        Self { outcome, after_seconds, reason, message, remedy }
+    }
+
+    pub(crate) fn rank(&self) -> (Outcome, Option<u64>) {
+        (self.outcome, self.after_seconds)
+    }
+}
+
+impl WorkloadReport {
+    /// A workload fares as well as its best pod. `survivors` counts its ready pods that the loss leaves alone.
+    pub(crate) fn new(workload: Workload, pods: Vec<PodReport>, survivors: usize) -> Option<Self> {
+        let best = pods.iter().map(|pod| &pod.verdict).min_by_key(|verdict| verdict.rank())?;
+        let verdict = if survivors == 0 || best.outcome == Outcome::EndsWithNode {
+            best.clone()
+        } else {
+            let message = match survivors {
+                1 => "1 pod is ready on another node".to_owned(),
+                _ => format!("{survivors} pods are ready on other nodes"),
+            };
+            Verdict { outcome: Outcome::StaysUp, after_seconds: None, reason: "Replicas", message, remedy: None }
+        };
+        Some(Self { workload, verdict, pods })
+    }
+}
+
+impl Report {
+    pub fn keep_namespace(&mut self, namespace: &str) {
+        for node in &mut self.nodes {
+            node.workloads.retain(|report| report.workload.namespace == namespace);
+        }
+    }
+
+    /// Whether every workload stays up or returns by itself, in time if there is a `limit`.
+    pub fn passes(&self, limit: Option<Duration>) -> bool {
+        self.nodes.iter().flat_map(|node| &node.workloads).all(|WorkloadReport { verdict, .. }| {
+            let is_late = verdict.after_seconds.zip(limit).is_some_and(|(after, limit)| after > limit.as_secs());
+            verdict.outcome <= Outcome::Returns && !is_late
+        })
+    }
+}

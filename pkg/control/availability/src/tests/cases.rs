@@ -1,0 +1,263 @@
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{Cluster, owned_by};
+use crate::events::waiting_pods;
+use crate::settings::Server;
+use crate::snapshot::Focus;
+
+const SPARE: &str = "Returns Spare 10";
+
+fn cpu(amount: &str) -> Value {
+    json!({"containers": [{"name": "main", "resources": {"requests": {"cpu": amount}}}]})
+}
+
+fn mounting(mut volume: Value) -> Value {
+    volume["name"] = json!("data");
+    json!({"containers": [{"name": "main", "volumeMounts": [{"name": "data", "mountPath": "/d"}]}], "volumes": [volume]})
+}
+
+fn with_claim() -> Value {
+    mounting(json!({"persistentVolumeClaim": {"claimName": "data"}}))
+}
+
+#[test]
+fn each_kind_of_workload_has_its_fate() {
+    for (kind, nodes, expected) in [
+        ("Deployment", &["a", "b"][..], "StaysUp Replicas"),
+        ("Deployment", &["a", "a"], SPARE),
+        ("StatefulSet", &["a", "b"], "StaysUp Replicas"),
+        ("StatefulSet", &["a"], "StaysDown StatefulSet"),
+        ("DaemonSet", &["a", "b"], "EndsWithNode PartOfNode"),
+        ("Job", &["a"], "Returns NoSpare 350"),
+        ("Database", &["a"], "Unknown OtherController"),
+    ] {
+        assert_eq!(Cluster::of(&["a", "b"]).workload(kind, "w", nodes, json!({})).fate("w"), expected, "{kind}");
+    }
+    assert_eq!(Cluster::of(&["a", "b"]).pod("w", "a", &json!([]), &json!({})).fate("w"), "StaysDown BarePod");
+}
+
+#[test]
+fn only_a_ready_replica_on_a_live_node_keeps_a_workload_up() {
+    let mut cluster = Cluster::of(&["a", "b", "c", "d"]);
+    cluster.workload("StatefulSet", "w", &["a", "b", "c"], json!({})).lose("b");
+    assert_eq!(cluster.verdict("w").message, "1 pod is ready on another node");
+    cluster.patch("pods", "w-2", json!({"status": {"conditions": []}}));
+    assert_eq!(cluster.fate("w"), "StaysDown StatefulSet");
+}
+
+#[test]
+fn a_pod_template_decides_how_a_deployment_returns() {
+    let tolerating = |seconds: Value| {
+        let key = "node.kubernetes.io/unreachable";
+        json!({"tolerations": [{"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]})
+    };
+    for (pod, expected) in [
+        (tolerating(json!(600)), "Returns NoSpare 650"),
+        (tolerating(Value::Null), "StaysDown Toleration"),
+        (json!({"nodeName": "a"}), "StaysDown NodeName"),
+        (json!({"nodeSelector": {"host": "a"}}), "StaysDown NoMatchingNode"),
+        (mounting(json!({"hostPath": {"path": "/d"}})), "Returns HostPath 350"),
+        (mounting(json!({"nfs": {"server": "nas", "path": "/d"}})), "Returns NoSpare 350"),
+        (mounting(json!({"ephemeral": {}})), SPARE),
+    ] {
+        assert_eq!(Cluster::of(&["a", "b"]).single("w", pod.clone()).fate("w"), expected, "{pod}");
+    }
+}
+
+#[test]
+fn the_flags_of_the_servers_count() {
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.settings.node_grace_seconds = 20;
+    cluster.settings.checks_peers = false;
+    assert_eq!(cluster.single("w", json!({})).fate("w"), "Returns Spare 25");
+    cluster.settings.makes_spares = false;
+    cluster.settings.has_scheduler_config = true;
+    assert_eq!(cluster.fate("w"), "Returns NoSpare 320");
+    assert!(cluster.report().notes[0].contains("--scheduler-config"));
+}
+
+#[test]
+fn a_job_may_wait_or_fail() {
+    for (spec, expected) in [
+        (json!({"podReplacementPolicy": "Failed"}), "StaysDown JobWaits"),
+        (json!({"backoffLimit": 0}), "StaysDown JobFails"),
+    ] {
+        let mut cluster = Cluster::of(&["a", "b"]);
+        cluster.workload("Job", "w", &["a"], json!({})).patch("jobs", "w", json!({"spec": spec}));
+        assert_eq!(cluster.fate("w"), expected);
+    }
+}
+
+#[test]
+fn volumes_hold_a_pod_back() {
+    let on_a = json!({"matchExpressions": [{"key": "host", "operator": "In", "values": ["a"]}]});
+    let on_a = json!({"required": {"nodeSelectorTerms": [on_a]}});
+    let csi = json!({"driver": "d", "volumeHandle": "h"});
+    for (volume, expected) in [
+        (json!({"local": {"path": "/d"}, "nodeAffinity": on_a}), "StaysDown LocalVolume"),
+        (json!({"csi": csi, "nodeAffinity": on_a}), "StaysDown LocalVolume"),
+        (json!({"csi": csi, "accessModes": ["ReadWriteOnce"]}), "StaysDown AttachedVolume"),
+        (json!({"csi": csi, "accessModes": ["ReadWriteMany"]}), "Returns NoSpare 350"),
+    ] {
+        let mut cluster = Cluster::of(&["a", "b"]);
+        let attachment = json!({"spec": {"nodeName": "a", "source": {"persistentVolumeName": "pv"}}});
+        cluster.claim(volume.clone()).add("volumeattachments", "it", attachment).single("w", with_claim());
+        assert_eq!(cluster.fate("w"), expected, "{volume}");
+    }
+}
+
+#[test]
+fn spares_take_the_room_first_and_each_loss_starts_afresh() {
+    let mut cluster = Cluster::of(&["a", "b", "c"]);
+    cluster.workload("Job", "early", &["a"], cpu("1")).single("late", cpu("1"));
+    cluster.workload("Deployment", "full", &["b"], cpu("2")).workload("Deployment", "half", &["c"], cpu("1"));
+    assert_eq!(cluster.fate("late"), SPARE);
+    assert_eq!(cluster.verdict("early").message, "no other node has room for it (2 Insufficient cpu)");
+    for (place, node) in ["a", "b", "c"].into_iter().enumerate() {
+        let alone = cluster.report_on(Focus::Nodes([node.to_owned()].into()));
+        assert_eq!(json!(alone.nodes), json!([cluster.report().nodes[place]]));
+    }
+}
+
+#[test]
+fn an_important_pod_takes_the_room_of_another() {
+    let mut important = cpu("2");
+    important["priority"] = json!(10);
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.single("w", important).workload("Deployment", "other", &["b"], cpu("1"));
+    assert_eq!(cluster.verdict("w").message, "a spare starts on another node; it takes the room of ns/other-0");
+}
+
+#[test]
+fn an_old_pod_may_keep_its_spare_out_of_a_zone() {
+    let apart = json!([{"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "w"}}}]);
+    let pod = json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": apart}}});
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.single("w", pod).patch("nodes", "a", json!({"metadata": {"labels": {"zone": "1"}}}));
+    assert_eq!(cluster.patch("nodes", "b", json!({"metadata": {"labels": {"zone": "2"}}})).fate("w"), SPARE);
+    cluster.patch("nodes", "b", json!({"metadata": {"labels": {"zone": "1"}}}));
+    assert_eq!(cluster.fate("w"), "StaysDown NoMatchingNode");
+}
+
+#[test]
+fn a_quota_delays_or_forbids_a_replacement() {
+    for (resource, hard, first, second) in [
+        ("pods", "4", SPARE, SPARE),
+        ("pods", "3", SPARE, "Returns Quota 380"),
+        ("count/pods", "2", "StaysDown Quota", "StaysDown Quota"),
+        ("services", "2", SPARE, SPARE),
+    ] {
+        let mut cluster = Cluster::of(&["a", "b"]);
+        cluster.add("resourcequotas", "q", json!({"status": {"hard": {resource: hard}, "used": {resource: "2"}}}));
+        cluster.single("first", json!({})).single("second", json!({}));
+        assert_eq!([cluster.fate("first"), cluster.fate("second")], [first, second], "{resource}={hard}");
+    }
+}
+
+#[test]
+fn an_image_must_reach_every_node_that_may_get_the_pod() {
+    let (imported, pulled) = ("sha256:1", "docker.io/library/web@sha256:1");
+    for (policy, id, holders, is_shared, expected) in [
+        ("IfNotPresent", pulled, &[][..], false, SPARE),
+        ("IfNotPresent", imported, &["a"], true, "StaysDown Image"),
+        ("IfNotPresent", imported, &["b"], false, "StaysDown Image"),
+        ("IfNotPresent", imported, &["b"], true, SPARE),
+        ("Never", pulled, &["b"], true, "StaysDown Image"),
+        ("Never", imported, &["b", "c"], false, SPARE),
+    ] {
+        let mut cluster = Cluster::of(&["a", "b", "c"]);
+        cluster.settings.shares_images = is_shared;
+        cluster.single("w", json!({"containers": [{"name": "main", "image": "web:1", "imagePullPolicy": policy}]}));
+        cluster.patch("pods", "w-0", json!({"status": {"containerStatuses": [{"name": "main", "imageID": id}]}}));
+        for node in holders {
+            cluster.patch("nodes", node, json!({"status": {"images": [{"names": ["docker.io/library/web:1"]}]}}));
+        }
+        assert_eq!(cluster.fate("w"), expected, "{policy} {id} {holders:?} {is_shared}");
+    }
+}
+
+#[test]
+fn nothing_moves_without_a_majority() {
+    for (voters, down, expected) in [
+        (&["a"][..], "", "StaysDown NoMajority"),
+        (&["b"], "", SPARE),
+        (&["a", "b"], "", "StaysDown NoMajority"),
+        (&["a", "b", "c"], "", SPARE),
+        (&["a", "b", "c"], "c", "StaysDown NoMajority"),
+    ] {
+        let mut cluster = Cluster::of(&["a", "b"]);
+        let server = |name: &&str| Server { name: (*name).to_owned(), voter: true, reachable: *name != down };
+        cluster.servers = voters.iter().map(server).collect();
+        cluster.servers.push(Server { name: "without-vote".into(), voter: false, reachable: true });
+        cluster.single("w", json!({})).workload("Deployment", "two", &["a", "b"], json!({}));
+        assert_eq!([cluster.fate("w"), cluster.fate("two")], [expected, "StaysUp Replicas"], "{voters:?} {down}");
+    }
+}
+
+#[test]
+fn spares_and_then_evictions_stop_when_most_nodes_are_lost() {
+    assert_eq!(Cluster::of(&["a", "b", "c"]).single("w", json!({})).lose("b").fate("w"), "Returns MassFailure 350");
+    let mut cluster = Cluster::of(&["a", "b", "c", "d"]);
+    assert_eq!(cluster.single("w", json!({})).lose("b").lose("c").fate("w"), "StaysDown MassFailure");
+}
+
+#[test]
+fn a_pod_does_not_compete_with_its_own_spare() {
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.add("resourcequotas", "q", json!({"status": {"hard": {"pods": "2"}, "used": {"pods": "2"}}}));
+    cluster.single("w", cpu("2")).lose("a").pod("w-spare", "b", &owned_by("ReplicaSet", "w"), &cpu("2"));
+    assert!(cluster.report().nodes[0].workloads.is_empty(), "the spare is ready");
+    assert_eq!(cluster.patch("pods", "w-spare", json!({"status": {"conditions": []}})).fate("w"), SPARE);
+}
+
+#[test]
+fn waiting_pods_get_the_words_of_the_report() {
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.workload("StatefulSet", "db", &["a", "b"], json!({})).single("quick", json!({}));
+    cluster.workload("DaemonSet", "daemon", &["a"], json!({}));
+    assert!(waiting_pods(&cluster.report()).is_empty());
+    // An evicted pod of a StatefulSet still waits.
+    cluster.lose("a").patch("pods", "db-0", json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}}));
+    let waiting = waiting_pods(&cluster.report());
+    assert_eq!(waiting.iter().map(|it| it.pod.uid.as_deref()).collect::<Vec<_>>(), [Some("pods/db-0")]);
+    assert_eq!(
+        waiting[0].message,
+        "The node a is lost, and this pod stays down (StatefulSet): a StatefulSet's pod is not replaced \
+         while it may still run. Remedy: once the machine is \
+         surely off, run `kubectl taint node a node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`"
+    );
+}
+
+#[test]
+fn a_report_is_printed_and_judged() {
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.single("web", json!({})).workload("Job", "sum", &["a"], json!({}));
+    let report = cluster.report();
+    assert!(report.passes(None) && report.passes(Some(Duration::from_secs(350))));
+    assert!(!report.passes(Some(Duration::from_secs(349))));
+    let spare = json!({"outcome": "returns", "afterSeconds": 10, "reason": "Spare", "message": "a spare starts on another node"});
+    let mut pod = spare.clone();
+    let mut workload = spare;
+    pod["name"] = json!("web-0");
+    super::merge(&mut workload, &json!({"namespace": "ns", "kind": "Deployment", "name": "web", "pods": [pod]}));
+    assert_eq!(json!(report)["nodes"][0]["workloads"][1], workload);
+
+    let mut cluster = Cluster::of(&["a", "b"]);
+    let mut report = cluster.single("web", json!({})).pod("bare", "a", &json!([]), &json!({})).report();
+    let table = "\
+If a is lost:
+  NAMESPACE  WORKLOAD        OUTCOME                WHY
+  ns         pod/bare        stays down             no controller replaces it
+                                                    Remedy: run it in a Deployment or a StatefulSet
+  ns         deployment/web  returns in about 10 s  a spare starts on another node
+
+If b is lost:
+  No workload is affected.
+";
+    assert_eq!(report.to_string(), table);
+    assert!(!report.passes(None));
+    report.keep_namespace("other");
+    assert!(report.passes(None));
+}
