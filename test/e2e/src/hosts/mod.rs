@@ -38,6 +38,7 @@ mod serving;
 mod settings;
 mod spares;
 mod sshd;
+mod stateful;
 mod store;
 mod store_faults;
 mod together;

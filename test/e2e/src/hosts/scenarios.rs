@@ -49,6 +49,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("short_outages_make_no_spares", super::spares::none_from_short_outages),
     ("spares_follow_a_leader", super::spares::follow_a_leader),
     ("a_power_cut_is_predicted", super::availability::predicted),
+    ("a_stateful_pod_runs_once", super::stateful::runs_once),
     ("work_moves_off_nodes", work::moves),
     ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
     ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),
