@@ -2,6 +2,7 @@
 
 mod clients;
 mod plot;
+mod single;
 
 use std::path::PathBuf;
 use std::thread::sleep;
@@ -10,12 +11,12 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use e2e::host;
-use e2e::hosts::application::{self, LOAD_BALANCER_IP, SERVERS, pod_processes};
+use e2e::hosts::application::{self, LOAD_BALANCER_IP, SERVERS, leader, pod_processes};
 use e2e::hosts::{self, Host};
 use e2e::kubectl::eventually;
-use serde_json::Value;
 
 use self::clients::{Client, LEAD, PERIOD, Request, Survivors};
+use self::single::Workload;
 use crate::report::Report;
 
 /// Longer than the grace period of a node.
@@ -47,6 +48,11 @@ enum Outage {
     AgentCrash,
     RollingUpgrade,
     LostMajority,
+    OneReplica,
+    OneReplicaOnLeader,
+    StatefulSet,
+    OneReplicaWithoutSpare,
+    OneReplicaOnLeaderWithoutSpare,
 }
 
 impl Outage {
@@ -58,17 +64,40 @@ impl Outage {
             Self::AgentCrash => "Agent crash",
             Self::RollingUpgrade => "Rolling upgrade",
             Self::LostMajority => "Lost majority",
+            Self::OneReplica => "One replica",
+            Self::OneReplicaOnLeader => "One replica, on the leader",
+            Self::StatefulSet => "StatefulSet",
+            Self::OneReplicaWithoutSpare => "One replica, with --disable spare-pods",
+            Self::OneReplicaOnLeaderWithoutSpare => "One replica, on the leader, with --disable spare-pods",
+        }
+    }
+
+    /// The workload whose only pod replaces those of the Deployment `web`.
+    fn single(self) -> Option<Workload> {
+        match self {
+            Self::OneReplica
+            | Self::OneReplicaOnLeader
+            | Self::OneReplicaWithoutSpare
+            | Self::OneReplicaOnLeaderWithoutSpare => Some(Workload::Deployment),
+            Self::StatefulSet => Some(Workload::StatefulSet),
+            _ => None,
         }
     }
 
     /// The machines that lose power.
     fn victims(self, hosts: &[Host]) -> anyhow::Result<Vec<usize>> {
         Ok(match self {
-            Self::MachineOff | Self::MachineOffUnchecked => vec![AGENT],
+            Self::MachineOff
+            | Self::MachineOffUnchecked
+            | Self::OneReplica
+            | Self::OneReplicaWithoutSpare
+            | Self::StatefulSet => vec![AGENT],
             Self::AgentCrash | Self::RollingUpgrade => Vec::new(),
-            Self::LeaderOff => vec![leader(hosts)?],
+            Self::LeaderOff | Self::OneReplicaOnLeader | Self::OneReplicaOnLeaderWithoutSpare => {
+                vec![leader(&hosts[0])?]
+            }
             Self::LostMajority => {
-                let (leader, holder) = (leader(hosts)?, load_balancer(hosts)?);
+                let (leader, holder) = (leader(&hosts[0])?, load_balancer(hosts)?);
                 vec![leader, if holder == leader { (leader + 1) % SERVERS } else { holder }]
             }
         })
@@ -101,10 +130,15 @@ fn measure(outage: Outage, hosts: &mut [Host], options: &Options) -> anyhow::Res
             _ => {}
         }
     }
-    application::start(hosts, "")?;
+    let has_spares = !matches!(outage, Outage::OneReplicaWithoutSpare | Outage::OneReplicaOnLeaderWithoutSpare);
+    application::start(hosts, if has_spares { "" } else { " --disable=spare-pods" })?;
     let serves = |host| pod_processes(host).iter().any(|process| process.pod.starts_with("web-"));
     ensure!(hosts.iter().all(serves), "a machine has no pod of the Deployment");
     let victims = outage.victims(hosts)?;
+    if let Some(workload) = outage.single() {
+        single::install(workload, hosts, victims[0])?;
+        ensure!(outage.victims(hosts)? == victims, "another server leads now");
+    }
     let alive = |count| (0..count).filter(|number| !victims.contains(number)).map(|number| &hosts[number]);
     let survivors = Survivors {
         pods: alive(hosts.len()).flat_map(pod_processes).map(|process| process.proc_dir).collect(),
@@ -113,6 +147,7 @@ fn measure(outage: Outage, hosts: &mut [Host], options: &Options) -> anyhow::Res
     survivors.during(|| match outage {
         Outage::AgentCrash => keeping_pods(hosts, crash),
         Outage::RollingUpgrade => keeping_pods(hosts, upgrade),
+        _ if outage.single().is_some() => hosts[victims[0]].switch_off().map(|()| single::wait_for_return()),
         _ => victims.iter().try_for_each(|victim| hosts[*victim].switch_off()).map(|()| sleep(OFF)),
     })
 }
@@ -127,14 +162,10 @@ fn summarize(outage: Outage, requests: &[Request], report: &mut Report) {
             span = *last - *first + PERIOD;
             eprintln!("    last failure at {:.1} s: {error:#}", last.as_secs_f64() - LEAD.as_secs_f64());
         }
-        report.add(outage.title(), name, span.as_secs_f64(), "s", format!("({} of {})", failed.len(), sent.count()));
+        let still_down = sent.clone().next_back().is_some_and(|request| request.error.is_some());
+        let note = format!("({} of {}{})", failed.len(), sent.count(), if still_down { ", still down" } else { "" });
+        report.add(outage.title(), name, span.as_secs_f64(), "s", note);
     }
-}
-
-fn leader(hosts: &[Host]) -> anyhow::Result<usize> {
-    let servers: Value = serde_json::from_str(&hosts[0].kubectl()?.run("get --raw /v1-coracle/servers")?)?;
-    let leader = servers["members"].as_array().into_iter().flatten().find(|member| member["leader"] == true);
-    leader.and_then(|leader| hosts.iter().position(|host| leader["name"] == host.name)).context("no server leads")
 }
 
 /// The machine that answers for the load balancer's address.

@@ -5,6 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
+use serde_json::Value;
+
 use super::{Host, together, traffic};
 use crate::kubectl::eventually;
 
@@ -30,6 +33,14 @@ pub fn start(hosts: &mut [Host], server_flags: &str) -> anyhow::Result<()> {
     k.apply(include_str!("application.yaml"))?;
     k.run("rollout status deployment/web statefulset/db --timeout=90s")?;
     eventually(limit, || traffic::ask(LOAD_BALANCER_IP, 80).and_then(|_| traffic::ask(VIP, 80))).map(drop)
+}
+
+/// Returns the position of the store's leader, as this server knows it.
+pub fn leader(server: &Host) -> anyhow::Result<usize> {
+    let servers = server.kubectl()?.run("--request-timeout=5s get --raw /v1-coracle/servers")?;
+    let servers: Value = serde_json::from_str(&servers)?;
+    let leader = servers["members"].as_array().into_iter().flatten().find(|member| member["leader"] == true);
+    leader.and_then(|leader| NAMES.iter().position(|name| leader["name"] == *name)).context("no server leads")
 }
 
 /// The main process of a pod, as the kernel knows it.
