@@ -173,6 +173,7 @@ pub fn followed() -> anyhow::Result<()> {
         step("install a server and use it", || first_server(&manual, hosts))?;
         step("add a server and an agent", || more_machines(&manual, hosts))?;
         step("find out why a pod is Pending", || pending(&manual, hosts))?;
+        step("declare the agent off", || declare_off(&manual, hosts))?;
         step("remove the agent", || {
             manual.follow(&hosts[0], ("docs/cluster.md", "Remove a machine", 0), &[("NAME", "agent-1")])
         })?;
@@ -199,6 +200,8 @@ fn first_server(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     manual.follow(server, ("docs/install.md", "Install a server", 0), &[])?;
     let nodes = manual.follow(server, ("docs/install.md", "Install a server", 1), &[])?;
     ensure!(nodes.contains("server-1"), "the first cluster has {nodes:?}");
+    let prediction = manual.follow(server, ("docs/failover.md", "Check before it happens", 0), &[])?;
+    ensure!(prediction.contains("If server-1 is lost"), "the prediction is {prediction:?}");
     manual.follow(server, ("docs/storage.md", "Volumes on the node's disk", 0), &[])?;
     let service = manual.follow(server, ("docs/networking.md", "Services", 0), &[])?;
     ensure!(service.contains("NodePort"), "the Service is {service:?}");
@@ -251,6 +254,14 @@ fn pending(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     k.run("wait --for=condition=Ready pod/stuck --timeout=60s")?;
     manual.follow(server, (PAGE, "A node is missing or NotReady", 0), &[])?;
     manual.follow(server, (PAGE, "Servers", 0), &[]).map(drop)
+}
+
+fn declare_off(manual: &Manual, hosts: &[Host]) -> anyhow::Result<()> {
+    const PAGE: &str = "docs/failover.md";
+    manual.follow(&hosts[0], (PAGE, "Check before it happens", 1), &[])?;
+    let said = manual.follow(&hosts[0], (PAGE, "Pods that must be alone", 0), &[("NODE", "agent-1")])?;
+    ensure!(said == "node/agent-1 tainted", "kubectl says {said:?}");
+    Ok(())
 }
 
 fn backup(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
