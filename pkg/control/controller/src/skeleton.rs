@@ -68,7 +68,7 @@ const OUTAGE_RETRY: Duration = Duration::from_secs(5);
 
 impl Error {
     /// Whether the server failed or did not answer, which says nothing about the object.
-    fn is_outage(&self) -> bool {
+    pub(crate) fn is_outage(&self) -> bool {
         matches!(self, Self::Client(error) if api_code(error).is_none_or(|(code, _)| code >= 500))
     }
 

@@ -9,6 +9,7 @@ mod spare;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use client::{Change, EventType, Index, ObjectKey, Store, WorkQueue};
 use compact_str::CompactString;
@@ -32,6 +33,8 @@ use crate::template;
 const WORKERS: usize = 5;
 /// Maximum number of pods created or deleted in one sync.
 const BURST: usize = 500;
+/// After a refused spare. The queue's backoff would grow until the eviction, and then delay the pod's replacement by minutes.
+const SPARE_RETRY: Duration = Duration::from_secs(10);
 
 pub async fn run<K: ReplicaKind>(context: Context, spare_pods: Option<SparePods>) -> Result<(), Error> {
     let sets = context.informers.get::<K>(client::Scope::all());
@@ -123,9 +126,11 @@ impl<K: ReplicaKind> Controller<K> {
         };
         let status = plan::status(&*set, &pods, &stranded, refused.as_deref().map(|m| (m, lacks)), now);
         self.write_status(&set, &status).await?;
-        match failure {
-            Some(error) => Err(error),
-            None => spared.map(|()| plan::next_available(&*set, &pods, now)),
+        let next = plan::next_available(&*set, &pods, now);
+        match (failure, spared) {
+            (None, Ok(())) => Ok(next),
+            (None, Err(error)) if !error.is_outage() => Ok(Some(next.map_or(SPARE_RETRY, |at| at.min(SPARE_RETRY)))),
+            (Some(error), _) | (None, Err(error)) => Err(error),
         }
     }
 
