@@ -103,7 +103,7 @@ pub fn compute_stale(family: Family, old: &[PortRules], new: &[PortRules]) -> BT
 }
 
 /// The endpoints for traffic to the cluster IP, from outside, and from pods to external addresses.
-fn in_use(port: &PortRules) -> [&[Target]; 3] {
+pub fn in_use(port: &PortRules) -> [&[Target]; 3] {
     [port.internal_local, port.external_local, false]
         .map(|is_local| if is_local { &*port.local } else { &*port.cluster })
 }

@@ -1,6 +1,7 @@
 //! The loop: changes mark Services as dirty; a moment later their rules are recomputed and the difference is applied.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -161,12 +162,9 @@ impl Proxy {
             for endpoint in &slice.endpoints {
                 let Some(address) = endpoint.address() else { continue };
                 let quality = self.node.unreachable.quality(&endpoint.node_name, address);
-                if quality == before.quality(&endpoint.node_name, address) {
-                    continue;
-                }
-                affected.extend(slice.proxied_service().map(|name| ObjectKey::new(&slice.metadata.namespace, name)));
-                if quality == Quality::Unreachable && self.unanswered.len() < UNANSWERED_MAX {
-                    self.unanswered.insert(Stale::unanswered(address));
+                if quality != before.quality(&endpoint.node_name, address) {
+                    affected
+                        .extend(slice.proxied_service().map(|name| ObjectKey::new(&slice.metadata.namespace, name)));
                 }
             }
         }
@@ -214,17 +212,35 @@ impl Proxy {
         (started.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
+    fn unreachable_endpoints(&self, slices: &[Arc<EndpointSlice>]) -> Vec<IpAddr> {
+        let endpoints = slices.iter().flat_map(|slice| &slice.endpoints);
+        endpoints
+            .filter_map(|endpoint| {
+                let is_lost = |address: &IpAddr| {
+                    self.node.unreachable.quality(&endpoint.node_name, *address) == Quality::Unreachable
+                };
+                endpoint.address().filter(is_lost)
+            })
+            .collect()
+    }
+
     fn compute(&mut self, key: &ObjectKey) {
         let service = self.services.get_key(key);
         let slices: Vec<Arc<EndpointSlice>> = match service {
             Some(_) => self.slices.get(&format!("{}/{}", key.namespace, key.name)),
             None => Vec::new(),
         };
+        let lost = self.unreachable_endpoints(&slices);
         for table in &mut self.tables {
             let ports = service
                 .as_ref()
                 .map(|service| compute_ports(table.family(), service, &slices, &self.node, &self.config.own_addresses));
+            let used: Vec<IpAddr> = lost.iter().copied().filter(|endpoint| table.uses(key, *endpoint)).collect();
             self.stale.append(&mut table.set(key, ports.unwrap_or_default()));
+            // The only endpoint of a Service stays in use until another one is ready, and collects entries until then.
+            let dropped = used.into_iter().filter(|endpoint| !table.uses(key, *endpoint));
+            let room = UNANSWERED_MAX - self.unanswered.len();
+            self.unanswered.extend(dropped.take(room).map(Stale::unanswered));
         }
         self.compute_health(key, service.as_deref(), &slices);
     }

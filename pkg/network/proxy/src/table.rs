@@ -3,6 +3,7 @@
 //! A change costs only work on the rules of the changed Services, however many others there are.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::ObjectKey;
@@ -75,6 +76,12 @@ impl Table {
             self.computed.insert(key, Computed { ports, rules });
         }
         stale
+    }
+
+    /// Whether the rules of the Service send connections to this endpoint.
+    pub fn uses(&self, key: &ObjectKey, endpoint: IpAddr) -> bool {
+        let ports = self.computed.get(key).into_iter().flat_map(|computed| &computed.ports);
+        ports.flat_map(conntrack::in_use).flatten().any(|target| target.address == endpoint)
     }
 
     /// Returns the script with all changes since the last one, or `None` if there are none.

@@ -71,6 +71,12 @@ fn cut_power(k: &Kubectl, victim: &mut Host, client: &Host, original: &str) -> a
         victim.switch_off()?;
         answer(client, SUSPICION_LIMIT)
     })?;
+    // A later connection from the same port would follow such an entry to the dead pod.
+    eventually(SUSPICION_LIMIT, || {
+        let waiting = client.run(&format!("conntrack -L -p tcp --state SYN_SENT --orig-dst {SERVICE_IP}"))?;
+        ensure!(waiting.trim().is_empty(), "connections still go to the original: {waiting}");
+        Ok(())
+    })?;
     let stands_in_for =
         k.run(&format!(r"get pod {spare} -o 'jsonpath={{.metadata.annotations.coracle\.io/spare-for}}'"))?;
     ensure!(stands_in_for == original, "{spare} is no spare for {original}");
