@@ -34,7 +34,12 @@ impl Year<'_> {
     /// Damages the newest snapshot, description or segment: a restore would use these.
     pub(super) fn damage(&mut self) -> anyhow::Result<()> {
         let (is_segment, ending) = [(true, ".age"), (false, ".age"), (false, ".json")][self.random.random_range(0..3)];
-        let is_chosen = |key: &str| key.starts_with(&format!("{FOLDER}/log/")) == is_segment && key.ends_with(ending);
+        // Without the administrator's choice of a line, the cluster rightly waits for a new one.
+        let is_chosen = |key: &str| {
+            key.starts_with(&format!("{FOLDER}/log/")) == is_segment
+                && key.ends_with(ending)
+                && !key.ends_with("/lines.json")
+        };
         let mut state = self.bucket.state();
         let chosen = state.objects.iter().filter(|(key, _)| is_chosen(key)).max_by_key(|(_, object)| object.modified);
         let (key, bytes) = chosen.map(|(key, object)| (key.clone(), object.bytes.clone())).context("no object")?;
