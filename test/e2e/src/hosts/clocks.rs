@@ -1,14 +1,13 @@
 //! The clocks of running machines leap. A preloaded library fakes them, so the kernel reports nothing.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
 use super::Host;
 use super::application::pod_processes;
+use super::faults::Faults;
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use crate::host::binary;
@@ -17,31 +16,9 @@ use crate::kubectl::eventually;
 const LIMIT: Duration = Duration::from_secs(90);
 const DAY: i64 = 24 * 3600;
 
-/// The wall clock of the processes that have this environment.
-pub struct FakeClock {
-    pub environment: [(&'static str, PathBuf); 2],
-    file: File,
-}
-
-impl FakeClock {
-    pub fn new(name: &str) -> anyhow::Result<Self> {
-        let library = binary().with_file_name("libpreload.so");
-        ensure!(library.exists(), "{} is missing: cargo build -p preload", library.display());
-        let path = crate::host::work_dir().join(format!("clock-{name}"));
-        let file = File::create(&path)?;
-        file.set_len(24)?;
-        Ok(Self { environment: [("LD_PRELOAD", library), ("CORACLE_FAULTS", path)], file })
-    }
-
-    /// Sets it this far from the real time. Running processes have mapped the file, so it is changed in place.
-    pub fn set(&self, seconds: i64) -> anyhow::Result<()> {
-        Ok(self.file.write_all_at(&(seconds * 1_000_000_000).to_ne_bytes(), 0)?)
-    }
-}
-
 pub fn leap() -> anyhow::Result<()> {
     explained(hosts(2, 1)?, |hosts| {
-        let clocks = [FakeClock::new("servers")?, FakeClock::new("agent")?];
+        let clocks = [Faults::new("servers")?, Faults::new("agent")?];
         for (number, host) in hosts.iter_mut().enumerate() {
             host.environment = clocks[usize::from(number == 2)].environment.to_vec();
         }
@@ -55,17 +32,17 @@ pub fn leap() -> anyhow::Result<()> {
         // Past the end of all certificates, before the start of the new ones, and past the time to renew them.
         for days in [400, 0, 320] {
             step(&format!("all clocks show day {days}"), || {
-                clocks.iter().try_for_each(|clock| clock.set(days * DAY))?;
+                clocks.iter().try_for_each(|clock| clock.set_clock(days * DAY))?;
                 eventually(LIMIT, || all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], days)))
             })?;
         }
         step("the agent's clock is corrected before the servers'", || {
-            clocks[1].set(900 * DAY)?;
+            clocks[1].set_clock(900 * DAY)?;
             let jumps =
                 || fs::read_to_string(hosts[2].log_path()).map(|log| log.matches("system clock was changed").count());
             let earlier = jumps()?;
             eventually(LIMIT, || Some(jumps()?).filter(|now| *now > earlier).context("the agent notices nothing"))?;
-            clocks[0].set(900 * DAY)?;
+            clocks[0].set_clock(900 * DAY)?;
             eventually(LIMIT, || all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], 900)))
         })?;
         ensure!(kubectl(&hosts[0], "get jobs -o name")?.contains("yearly"), "the CronJob has not come due");

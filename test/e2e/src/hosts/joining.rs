@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 
 use super::Host;
-use super::clocks::FakeClock;
+use super::faults::Faults;
 use super::scenarios::{explained, wait_nodes};
 use super::together::step;
 use crate::host::binary;
@@ -124,10 +124,10 @@ fn state(server: &Host, k: &Kubectl) -> anyhow::Result<BTreeSet<String>> {
 
 /// Joins with a clock an hour behind and an hour ahead, using a stand-in for the C library's clock.
 fn wrong_clocks(stranger: &Host, url: &str, token: &str) -> anyhow::Result<()> {
-    let clock = FakeClock::new("stranger")?;
+    let clock = Faults::new("stranger")?;
     // The two clocks are read at different moments, so the number of seconds varies.
     for (hours, agent) in [(1, "s ahead of the server's; set it"), (-1, "s behind the server's; set it")] {
-        clock.set(hours * 3600)?;
+        clock.set_clock(hours * 3600)?;
         let environment = clock.environment.each_ref().map(|(name, path)| (*name, path.as_path()));
         for (role, part) in [("agent", agent), ("server", "the clocks of the two servers differ by")] {
             let line = format!("{role} -s {url} -t {token}");

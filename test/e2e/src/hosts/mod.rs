@@ -10,6 +10,7 @@ mod availability;
 mod backup;
 mod balancers;
 mod clocks;
+mod faults;
 mod fleet;
 mod groups;
 pub mod growth;

@@ -17,6 +17,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use self::ledger::Ledger;
 use self::plan::Event;
+use super::faults::Faults;
 use super::joining::wait_members;
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
@@ -27,11 +28,15 @@ use crate::kubectl::eventually;
 const SERVERS: usize = 3;
 const AGENT: usize = 3;
 const SPARE: usize = 4;
+/// A new segment of the log takes a write for each page.
+const SLOW_WRITE: Duration = Duration::from_millis(1);
 const FOLDER: &str = "production";
 const LIMIT: Duration = Duration::from_secs(90);
 
 struct Year<'a> {
     hosts: &'a mut [Host],
+    /// Of the first servers. Their replacements have none.
+    faults: Vec<Faults>,
     bucket: bucket::Server,
     /// The `config.yaml` of a server.
     config: String,
@@ -59,9 +64,15 @@ pub fn played() -> anyhow::Result<()> {
     explained(machines, |hosts| {
         hosts.iter().try_for_each(machines::remove_images)?;
         [0, 1, 2, SPARE].iter().try_for_each(|at| hosts[*at].write("etc/config.yaml", &config))?;
+        let mut faults = Vec::new();
+        for server in &mut hosts[..SERVERS] {
+            let own = Faults::new(&server.name)?;
+            server.environment = own.environment.to_vec();
+            faults.push(own);
+        }
         start(&mut hosts[..SPARE], SERVERS, "")?;
         let ledger = Ledger::begin(&hosts[0].kubectl()?)?;
-        let mut year = Year { hosts, bucket, config, key, ledger, saved: Vec::new(), last_machine: 20, random };
+        let mut year = Year { hosts, faults, bucket, config, key, ledger, saved: Vec::new(), last_machine: 20, random };
         step("the first drill", || year.check())?;
         for (number, event) in (1..).zip(events) {
             step(&format!("{number}. {event:?}"), || year.play(event))?;
@@ -125,10 +136,13 @@ impl Year<'_> {
         Ok(())
     }
 
-    /// On each server in turn: the store's leader and its followers erase their logs in different ways.
+    /// On each server in turn: the store's leader and its followers erase their logs in different ways. Its disk is
+    /// slow meanwhile, so that the other two commit its writes before it has them.
     fn rotate_secret_keys(&mut self) -> anyhow::Result<()> {
-        for server in &self.hosts[..SERVERS] {
+        for (server, faults) in self.hosts.iter().zip(&self.faults) {
+            faults.delay_writes(SLOW_WRITE)?;
             server.coracle("secrets-encrypt rotate-keys")?;
+            faults.delay_writes(Duration::ZERO)?;
         }
         let status = self.coracle("secrets-encrypt status")?;
         ensure!(status.contains("All Secrets are encrypted"), "{status}");
