@@ -67,13 +67,14 @@ fn until_alone(k: &Kubectl, pod: &str) -> anyhow::Result<()> {
 
 /// Cuts the power of the original's host. Returns the name of the spare.
 fn cut_power(k: &Kubectl, victim: &mut Host, client: &Host, original: &str) -> anyhow::Result<String> {
+    let address = k.run(&format!("get pod {original} -o jsonpath={{.status.podIP}}"))?;
     let spare = step("a spare answers after the power cut", || {
         victim.switch_off()?;
         answer(client, SUSPICION_LIMIT)
     })?;
     // A later connection from the same port would follow such an entry to the dead pod.
     eventually(SUSPICION_LIMIT, || {
-        let waiting = client.run(&format!("conntrack -L -p tcp --state SYN_SENT --orig-dst {SERVICE_IP}"))?;
+        let waiting = client.run(&format!("conntrack -L -p tcp --state SYN_SENT --reply-src {address}"))?;
         ensure!(waiting.trim().is_empty(), "connections still go to the original: {waiting}");
         Ok(())
     })?;
