@@ -74,7 +74,9 @@ impl Year<'_> {
         wipe(spare)?;
         self.write()?;
         self.wait_until_reported().context("production does not report the second line")?;
-        let refusal = self.export_latest().err().context("the export chose a line in silence")?.to_string();
+        // Until that write is archived, the bucket looks as after a real restore, with the copy as the only line.
+        let refusal = eventually(LIMIT, || self.export_latest().err().context("the export chose a line in silence"))?;
+        let refusal = refusal.to_string();
         ensure!(refusal.contains(&production) && refusal.contains("--line"), "{refusal}");
         self.coracle(&format!("snapshot choose {production}")).map(drop)
     }
