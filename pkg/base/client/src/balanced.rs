@@ -15,14 +15,14 @@ use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper_util::client::legacy;
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::legacy::connect::{CaptureConnection, Connected, Connection, capture_connection};
 use hyper_util::rt::TokioIo;
 use kube::Client;
 use kube::client::Body;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
-use tokio_util::sync::WaitForCancellationFutureOwned;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tower::{BoxError, Service, ServiceBuilder};
 
 use crate::connect::{Https, transport};
@@ -42,6 +42,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 const PROBES: u32 = 2;
 /// How long sent data may stay unacknowledged.
 const UNCONFIRMED_MAX_MS: u32 = 2_500;
+/// The time for hyper to report a closed connection itself, or to send the request on another one.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 /// Connections that several clients share. Cheap to clone.
 #[derive(Clone)]
@@ -70,26 +72,61 @@ impl Balanced {
     }
 
     fn make(&self, agent: &'static str, token: Option<HeaderValue>) -> Client {
-        let (servers, is_joining) = (self.servers.clone(), token.is_some());
+        let Self { servers, transport } = self.clone();
+        let is_joining = token.is_some();
         let service = ServiceBuilder::new()
             .map_request(move |request: Request<Body>| prepare(request, agent, token.as_ref()))
-            .map_result(move |result: Result<Response<Incoming>, legacy::Error>| {
-                match &result {
-                    Ok(response) => servers.answered(response.status()),
-                    // TLS errors show their reason only in the Debug form.
-                    Err(error) if error.is_connect() => {
-                        let reasons = format!("{error:?}");
-                        servers.not_connected(reasons.contains("UnknownIssuer") || reasons.contains("BadSignature"));
-                    }
-                    Err(_) => {}
-                }
-                result.map_err(BoxError::from)
-            })
-            .service(self.transport.clone());
+            .service_fn(move |request| send(transport.clone(), servers.clone(), request));
         // A joining machine explains refusals to its user itself.
         if is_joining { Client::new(service, "default") } else { reporting_client(service, "default") }
     }
 }
+
+/// Sends the request, and tells `servers` how that went.
+async fn send(
+    transport: legacy::Client<Https<Connector>, Body>,
+    servers: Servers,
+    mut request: Request<Body>,
+) -> Result<Response<Incoming>, BoxError> {
+    let connection = capture_connection(&mut request);
+    let result = tokio::select! {
+        biased;
+        result = transport.request(request) => result,
+        () = abandoned(connection) => return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection has closed").into()),
+    };
+    match &result {
+        Ok(response) => servers.answered(response.status()),
+        // TLS errors show their reason only in the Debug form.
+        Err(error) if error.is_connect() => {
+            let reasons = format!("{error:?}");
+            servers.not_connected(reasons.contains("UnknownIssuer") || reasons.contains("BadSignature"));
+        }
+        Err(_) => {}
+    }
+    Ok(result?)
+}
+
+/// Completes a moment after the request's connection has closed. hyper may never complete a request that it takes while
+/// the connection is closing.
+async fn abandoned(mut connection: CaptureConnection) {
+    let closed = |connected: &Option<Connected>| {
+        let mut extras = http::Extensions::new();
+        connected.iter().for_each(|connected| connected.get_extras(&mut extras));
+        extras.remove::<Closed>().unwrap_or_default().0
+    };
+    loop {
+        let current = closed(&*connection.wait_for_connection_metadata().await);
+        current.cancelled().await;
+        tokio::time::sleep(ABANDONED_AFTER).await;
+        if closed(&connection.connection_metadata()).is_cancelled() {
+            return;
+        }
+    }
+}
+
+/// Triggered when a connection is dropped.
+#[derive(Clone, Default)]
+struct Closed(CancellationToken);
 
 /// Adds the servers' common name and the headers to a request.
 fn prepare(mut request: Request<Body>, agent: &'static str, token: Option<&HeaderValue>) -> Request<Body> {
@@ -125,7 +162,15 @@ impl Service<Uri> for Connector {
             let guard = servers.chosen(&server);
             let left = Box::pin(guard.token().cancelled_owned());
             let silent = Some(Box::pin(tokio::time::sleep(GREETING_TIMEOUT)));
-            Ok(TokioIo::new(Guarded { stream, server, servers, left, silent, heard: Instant::now() }))
+            Ok(TokioIo::new(Guarded {
+                stream,
+                server,
+                servers,
+                left,
+                silent,
+                heard: Instant::now(),
+                closed: Closed::default(),
+            }))
         })
     }
 }
@@ -188,11 +233,13 @@ pub struct Guarded {
     silent: Option<Pin<Box<Sleep>>>,
     /// When the server last sent something.
     heard: Instant,
+    closed: Closed,
 }
 
 impl Drop for Guarded {
     /// HTTP/2 drops a connection whose ping got no answer. The next one must not wait for the same server.
     fn drop(&mut self) {
+        self.closed.0.cancel();
         if self.heard.elapsed() >= 2 * PING_AFTER {
             self.servers.failed(&self.server, &"the server does not answer pings");
         }
@@ -261,7 +308,7 @@ impl AsyncWrite for Guarded {
 
 impl Connection for Guarded {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().extra(self.closed.clone())
     }
 }
 

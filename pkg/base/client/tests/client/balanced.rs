@@ -115,3 +115,21 @@ async fn an_unknown_server_is_not_trusted() {
     let error = format!("{:?}", ask(&client).await.unwrap_err());
     assert!(error.contains("InvalidCertificate"), "{error}");
 }
+
+/// The race is rare: with a busy processor, about one round in fifty meets it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 6)]
+async fn a_request_ends_although_its_connection_closes_meanwhile() {
+    let ca = Authority::generate("ca").unwrap();
+    let server = Server::start("a", &ca).await;
+    let servers = Servers::new(&server.address, None);
+    let client = client_of(&servers, &ca);
+    for _ in 0..40 {
+        ask_until_answered(&client).await;
+        servers.reconnect();
+        let mut requests = tokio::task::JoinSet::new();
+        for client in std::iter::repeat_n(client.clone(), 12) {
+            requests.spawn(async move { ask(&client).await });
+        }
+        requests.join_all().await;
+    }
+}
