@@ -1,6 +1,6 @@
 //! The loop: changes mark Services as dirty; a moment later their rules are recomputed and the difference is applied.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,6 +114,8 @@ struct Proxy {
     tables: Vec<Table>,
     stale: BTreeSet<Stale>,
     unanswered: BTreeSet<Stale>,
+    /// The endpoints of each Service on dead machines. One that is deleted by force leaves its slice at once.
+    lost: HashMap<ObjectKey, Vec<IpAddr>>,
     health: HealthPorts,
     /// The ports to serve, each with its Service and the number of endpoints on this node.
     health_ports: BTreeMap<u16, (ObjectKey, usize)>,
@@ -133,6 +135,7 @@ impl Proxy {
             tables,
             stale: BTreeSet::new(),
             unanswered: BTreeSet::new(),
+            lost: HashMap::new(),
             health: HealthPorts::default(),
             health_ports: BTreeMap::new(),
             retry: RETRY_MIN,
@@ -230,7 +233,11 @@ impl Proxy {
             Some(_) => self.slices.get(&format!("{}/{}", key.namespace, key.name)),
             None => Vec::new(),
         };
-        let lost = self.unreachable_endpoints(&slices);
+        let now = self.unreachable_endpoints(&slices);
+        let lost: BTreeSet<IpAddr> = self.lost.remove(key).into_iter().flatten().chain(now.iter().copied()).collect();
+        if !now.is_empty() {
+            self.lost.insert(key.clone(), now);
+        }
         for table in &mut self.tables {
             let ports = service
                 .as_ref()
