@@ -7,6 +7,7 @@ mod kubelet;
 pub mod labels;
 mod network;
 pub mod node;
+pub mod permits;
 mod services;
 
 use std::sync::Arc;
@@ -53,7 +54,11 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
     let servers = joined.connect(&shutdown)?;
     let (identity, clients) = joined.kubelet_tls(node.ips.iter().copied().collect(), &servers, &shutdown)?;
-    let tls = KubeletTls { identity, clients, for_peers: joined.peer_tls() };
+    let for_peers = joined.peer_tls();
+    let (certificate, key) = joined.certificate_files();
+    let server = client::balanced::server_address(&options.server)?;
+    let for_guard = ::kubelet::permits::Access { server, authorities: for_peers.0.clone(), certificate, key };
+    let tls = KubeletTls { identity, clients, for_peers, for_guard };
     let clients = NodeClients {
         kubelet: servers.client("kubelet"),
         proxy: servers.client("kube-proxy"),

@@ -103,6 +103,12 @@ pub enum Command {
         /// The configuration file
         file: PathBuf,
     },
+    /// Stop the pods of this node whose permits end; the node starts it
+    #[command(hide = true)]
+    Guard {
+        /// The guard's folder
+        folder: PathBuf,
+    },
     /// Print the manual page docs/flags.md
     #[command(hide = true)]
     Flags {

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
+use crate::agent::permits;
 use crate::commands::availability::{self, Unavailable};
 use crate::commands::{
     check_config, cluster, image, installed_programs, keys, loops, reset, settings, snapshot, status, store, token,
@@ -72,6 +73,7 @@ fn run() -> anyhow::Result<()> {
         Command::SecretsEncrypt(arguments) => on_runtime("warn", keys::secrets(arguments.command)),
         Command::Scheduler(options) => on_runtime(&options.log_level.clone(), loops::scheduler(options)),
         Command::ControllerManager(options) => on_runtime(&options.run.log_level.clone(), loops::controllers(options)),
+        Command::Guard { folder } => permits::guard(folder),
         Command::Kubectl(arguments) => installed_programs::kubectl(&arguments),
         Command::Crictl(arguments) => installed_programs::crictl(&arguments),
         Command::Ctr(arguments) => installed_programs::ctr(&arguments),

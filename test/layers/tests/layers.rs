@@ -39,7 +39,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "component-helpers",
         ],
     ),
-    (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base"]),
+    (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (
         5,
@@ -107,6 +107,7 @@ const LOOPS: &[&str] = &[
     "volume-binding",
     "reachability",
     "component-helpers",
+    "guard",
     "kubelet-base",
     "kubelet-volumes",
     "kubelet-devices",

@@ -89,6 +89,7 @@ pub fn start(
     config.cluster_dns = vec![*node.network.dns_addresses().primary()];
     config.cluster_domain = node.network.cluster_domain.clone();
     config.pod_network = to.policies.map(|gate| Arc::new(PolicyGate(gate)) as Arc<dyn PodNetwork>);
+    config.permits = Some(super::permits::settings(&node.options, to.tls.for_guard.clone()));
     config.server = Some(kubelet::config::Server {
         address: node.bind_address,
         port: node.options.kubelet_port,

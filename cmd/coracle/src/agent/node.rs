@@ -37,6 +37,7 @@ pub struct KubeletTls {
     pub clients: pki::ClientVerifier,
     /// The authorities of other kubelets, and the identity that this node shows them.
     pub for_peers: (pki::Roots, pki::Identity),
+    pub for_guard: kubelet::permits::Access,
 }
 
 /// A node whose flags and machine passed all checks.

@@ -8,6 +8,7 @@ use clap::Args;
 use families::PerFamily;
 
 use super::images::{ContainerdOptions, ImageOptions};
+use super::lost_nodes::PermitOptions;
 use super::parse_duration;
 use super::resources::{ContainerOptions, ResourceOptions};
 
@@ -70,6 +71,8 @@ pub struct NodeOptions {
     /// Folder for sockets and other files that do not outlive a reboot
     #[arg(long, value_name = "DIR", default_value = "/run/coracle")]
     pub run_dir: PathBuf,
+    #[command(flatten)]
+    pub permits: PermitOptions,
     #[command(flatten)]
     pub resources: ResourceOptions,
     #[command(flatten)]

@@ -141,6 +141,7 @@ impl Joining for JoinApi {
             cluster,
             lineage: self.members.lineage(),
             virtual_addresses: Some(self.virtual_addresses.clone()),
+            voters: Some(self.storage().voter_ids().len()),
         };
         serde_json::to_value(response).unwrap_or_default()
     }

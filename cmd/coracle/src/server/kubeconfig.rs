@@ -8,12 +8,18 @@ use pki::{Ca, Kubeconfig, Pki, UserAuth};
 
 use crate::flags::ServerOptions;
 
+/// The address at which this machine reaches its API server.
+pub fn local_address(options: &ServerOptions) -> SocketAddr {
+    let address = options.api_address();
+    let host = if address.is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { address };
+    SocketAddr::new(host, options.api.https_listen_port)
+}
+
 pub fn write(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     let leaf = pki.admin_leaf()?;
-    let (api, address) = (&options.api, options.api_address());
-    let host = if address.is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { address };
+    let api = &options.api;
     let text = Kubeconfig {
-        server: &format!("https://{}", SocketAddr::new(host, api.https_listen_port)),
+        server: &format!("https://{}", local_address(options)),
         ca_pem: &pki.roots(Ca::Server).to_pem(),
         cluster: "coracle",
         user: "coracle-admin",

@@ -9,7 +9,7 @@ use kube::api::{Api, Patch, PatchParams};
 use crate::agent::node::{KubeletTls, LocalNode};
 use crate::flags::ServerOptions;
 use crate::server::context::ServerContext;
-use crate::server::silent_nodes;
+use crate::server::{kubeconfig, silent_nodes};
 use crate::system::identity;
 
 /// Labels a node that also runs the control plane, as k3s does.
@@ -37,7 +37,15 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
 pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
     let (certificates, pki) = (&context.certificates, &context.pki);
     let for_peers = (pki.roots(pki::Ca::Server), certificates.kubelet_client().clone());
-    KubeletTls { identity: certificates.kubelet_serving().clone(), clients: pki.client_verifier(), for_peers }
+    let (certificate, key) = certificates.node_client_files();
+    let server = kubeconfig::local_address(&context.options).to_string();
+    let for_guard = kubelet::permits::Access { server, authorities: pki.roots(pki::Ca::Server), certificate, key };
+    KubeletTls {
+        identity: certificates.kubelet_serving().clone(),
+        clients: pki.client_verifier(),
+        for_peers,
+        for_guard,
+    }
 }
 
 /// Keeps the server's role and its report of silent nodes on its Node until shutdown. NodeRestriction forbids nodes to

@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 
+use crate::permit;
 use crate::storage::{Reach, reaches};
 
 /// Whether the pod may have moved while the machine was off, and must not run beside its successor. `bound` finds the
@@ -11,7 +12,8 @@ use crate::storage::{Reach, reaches};
 pub fn needs_server<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str) -> Option<V>) -> bool {
     let reaches: Vec<Reach> = reaches(pod, bound).into_iter().map(|(_, reach)| reach).collect();
     let mut owners = pod.metadata.owner_references.iter().flatten();
-    let must_be_alone = owners.any(|owner| owner.kind == "StatefulSet")
+    let must_be_alone = permit::is_asked(pod)
+        || owners.any(|owner| owner.kind == "StatefulSet")
         || reaches.iter().any(|reach| matches!(reach, Reach::Shared | Reach::Unknown));
     must_be_alone && !reaches.contains(&Reach::Local)
 }
@@ -38,7 +40,9 @@ mod tests {
         assert!(waits(&plain, json!([claim("unknown")])));
         assert!(!waits(&plain, json!([nfs, claim("local")])));
         let stateful = json!({"ownerReferences": [{"kind": "StatefulSet"}]});
-        assert!(waits(&stateful, json!([])) && waits(&stateful, json!([folder])));
-        assert!(!waits(&stateful, json!([claim("local")])));
+        for alone in [stateful, json!({"annotations": {crate::choice::ANNOTATION: "permit"}})] {
+            assert!(waits(&alone, json!([])) && waits(&alone, json!([folder])), "{alone}");
+            assert!(!waits(&alone, json!([claim("local")])), "{alone}");
+        }
     }
 }

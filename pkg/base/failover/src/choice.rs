@@ -10,20 +10,28 @@ pub enum Choice {
     /// A spare pod, if the workload accepts overlap.
     #[default]
     Spare,
+    /// The pod runs only while its node holds a permit, and moves when that permit has ended.
+    Permit,
     /// Only Kubernetes' own rules.
     None,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the annotation {ANNOTATION} is {0:?}, but must be \"spare\" or \"none\"")]
+#[error("the annotation {ANNOTATION} is {0:?}, but must be \"spare\", \"permit\" or \"none\"")]
 pub struct UnknownChoice(pub String);
 
 impl Choice {
     /// The choice of the first object that has the annotation, or the default.
     pub fn first_of<'a>(objects: impl IntoIterator<Item = &'a ObjectMeta>) -> Result<Self, UnknownChoice> {
         let value = objects.into_iter().find_map(|meta| meta.annotations.as_ref()?.get(ANNOTATION));
-        match value.map(String::as_str) {
+        Self::of(value.map(String::as_str))
+    }
+
+    /// The choice for a value of the annotation.
+    pub fn of(value: Option<&str>) -> Result<Self, UnknownChoice> {
+        match value {
             None | Some("spare") => Ok(Self::Spare),
+            Some("permit") => Ok(Self::Permit),
             Some("none") => Ok(Self::None),
             Some(other) => Err(UnknownChoice(other.to_owned())),
         }
@@ -43,6 +51,7 @@ mod tests {
         let plain = ObjectMeta::default();
         assert_eq!(Choice::first_of([&plain]), Ok(Choice::Spare));
         assert_eq!(Choice::first_of([&plain, &annotated("none")]), Ok(Choice::None));
+        assert_eq!(Choice::first_of([&plain, &annotated("permit")]), Ok(Choice::Permit));
         assert_eq!(Choice::first_of([&annotated("spare"), &annotated("none")]), Ok(Choice::Spare));
         assert_eq!(Choice::first_of([&annotated("yes"), &annotated("none")]), Err(UnknownChoice("yes".into())));
     }

@@ -5,6 +5,7 @@
 
 pub mod boot;
 pub mod choice;
+pub mod permit;
 pub mod spare;
 pub mod storage;
 pub mod suspicion;

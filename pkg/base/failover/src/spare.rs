@@ -18,6 +18,8 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 pub enum Refusal {
     #[error("the annotation {ANNOTATION} is \"none\"")]
     OptedOut,
+    #[error("it asks for a permit")]
+    Permit,
     #[error(transparent)]
     UnknownChoice(#[from] UnknownChoice),
     #[error("its strategy is Recreate")]
@@ -46,6 +48,7 @@ pub fn refusal_of_template(
 ) -> Option<Refusal> {
     match Choice::first_of(template.metadata.iter().chain([&deployment.metadata, namespace])) {
         Ok(Choice::Spare) => {}
+        Ok(Choice::Permit) => return Some(Refusal::Permit),
         Ok(Choice::None) => return Some(Refusal::OptedOut),
         Err(unknown) => return Some(unknown.into()),
     }

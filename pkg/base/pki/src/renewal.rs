@@ -1,5 +1,6 @@
 //! Certificates that a server issues to its own components and renews while they run.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ enum Purpose {
     RequestHeaderClient,
     /// The kubelet of this machine presents it.
     KubeletServing { node: String, sans: Sans },
+    /// Other processes of this machine's node present it to the servers.
+    NodeClient { node: String },
 }
 
 impl Purpose {
@@ -60,6 +63,10 @@ impl Purpose {
                     &Wanted { usage: Usage::Server, common_name, orgs: &["system:nodes"], sans, ..client },
                 )
             }
+            Self::NodeClient { node } => pki.leaf(
+                Ca::Client,
+                &Wanted { common_name: &format!("system:node:{node}"), orgs: &["system:nodes"], ..client },
+            ),
         }
     }
 
@@ -69,6 +76,7 @@ impl Purpose {
             Self::KubeletClient => "client-kube-apiserver-kubelet",
             Self::RequestHeaderClient => "client-auth-proxy",
             Self::KubeletServing { .. } => "serving-kubelet",
+            Self::NodeClient { .. } => "client-kubelet",
         }
     }
 }
@@ -97,6 +105,7 @@ struct Inner {
     kubelet_client: (Purpose, Identity),
     request_header_client: (Purpose, Identity),
     kubelet_serving: (Purpose, Identity),
+    node_client: (Purpose, Identity),
 }
 
 impl ServerCertificates {
@@ -114,6 +123,7 @@ impl ServerCertificates {
             peer: identity(Purpose::Peer { name: names.peer })?,
             kubelet_client: identity(Purpose::KubeletClient)?,
             request_header_client: identity(Purpose::RequestHeaderClient)?,
+            node_client: identity(Purpose::NodeClient { node: names.node.clone() })?,
             kubelet_serving: identity(Purpose::KubeletServing { node: names.node, sans: names.kubelet })?,
         })))
     }
@@ -138,10 +148,16 @@ impl ServerCertificates {
         &self.0.kubelet_serving.1
     }
 
+    /// The files of the client certificate of this machine's node, and of its key.
+    pub fn node_client_files(&self) -> (PathBuf, PathBuf) {
+        let file = self.0.pki.dir().join(self.0.node_client.0.file());
+        (file.with_extension("crt"), file.with_extension("key"))
+    }
+
     /// The certificates in use, by the names of their files.
     pub fn in_use(&self) -> Vec<(&'static str, CertificateDer<'static>)> {
-        let Inner { pki, peer, kubelet_client, request_header_client, kubelet_serving, .. } = &*self.0;
-        let own = [peer, kubelet_client, request_header_client, kubelet_serving]
+        let Inner { pki, peer, kubelet_client, request_header_client, kubelet_serving, node_client, .. } = &*self.0;
+        let own = [peer, kubelet_client, request_header_client, kubelet_serving, node_client]
             .map(|(purpose, identity)| (purpose.file(), identity));
         let all = [("serving-kube-apiserver", pki.serving())].into_iter().chain(own);
         all.filter_map(|(file, identity)| Some((file, identity.certificate()?))).collect()
@@ -149,9 +165,10 @@ impl ServerCertificates {
 
     /// Replaces the certificates that expire soon, or that the keys of the cluster have outdated.
     pub fn renew(&self) -> Result<(), Error> {
-        let Inner { pki, api_server, peer, kubelet_client, request_header_client, kubelet_serving } = &*self.0;
+        let Inner { pki, api_server, peer, kubelet_client, request_header_client, kubelet_serving, node_client } =
+            &*self.0;
         pki.refresh_serving(api_server)?;
-        [peer, kubelet_client, request_header_client, kubelet_serving].into_iter().try_for_each(
+        [peer, kubelet_client, request_header_client, kubelet_serving, node_client].into_iter().try_for_each(
             |(purpose, identity)| {
                 let (leaf, chain) = purpose.leaf(pki)?;
                 identity.replace_with_chain(&leaf, &chain)

@@ -3,7 +3,7 @@
 //! An agent that has joined starts without a server, too. It does not start if the servers answer and have locked it out.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -168,6 +168,11 @@ impl JoinedNode {
     /// The authorities of other kubelets, and the identity that this node shows them. Both stay up to date.
     pub fn peer_tls(&self) -> (pki::Roots, Identity) {
         (self.credentials.admission.cluster.roots(), self.credentials.own.clone())
+    }
+
+    /// The files of the node's client certificate and of its key.
+    pub fn certificate_files(&self) -> (PathBuf, PathBuf) {
+        self.credentials.admission.certificate.files()
     }
 
     /// The identity that the kubelet presents at `ips`, and the verifier of its clients. Both are kept up to date until

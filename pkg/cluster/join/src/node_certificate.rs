@@ -46,6 +46,11 @@ impl NodeCertificate {
         self.dir.join(format!("{}.{end}", self.file))
     }
 
+    /// The files of the certificate and of its key.
+    pub fn files(&self) -> (PathBuf, PathBuf) {
+        (self.path("crt"), self.path("key"))
+    }
+
     fn subject(&self) -> String {
         format!("system:node:{}", self.node)
     }

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use failover::choice::ANNOTATION;
+use failover::permit;
 use failover::spare::Refusal;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
-const SHORTER_TOLERATION: &str =
-    "give it a toleration of node.kubernetes.io/unreachable with a lower tolerationSeconds";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -27,6 +26,7 @@ pub enum Fate {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Way {
     Spare,
+    Permit,
     /// Kubernetes' own way, when the toleration of an unreachable node ends.
     Eviction(NoSpare),
 }
@@ -44,18 +44,23 @@ pub enum NoSpare {
     Placement(String),
     /// It writes to this folder of its node.
     HostPath(String),
+    /// It asks for a permit, but has none, for this reason.
+    PermitRefused(permit::Refusal),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     NoMajority,
+    /// The pod is on another node, which cannot renew its permit.
+    PermitEnds,
     BarePod,
     /// With the name of the claim.
     LocalVolume(String),
     /// With the name of the claim.
     AttachedVolume(String),
     NodeName,
-    StatefulSet,
+    NoPermit,
+    PermitRefused(permit::Refusal),
     NeverEvicted,
     EvictionsHalted,
     JobWaits,
@@ -83,6 +88,10 @@ fn explained(reason: &'static str, message: impl Into<String>, remedy: impl Into
     Explanation { reason, message: message.into(), remedy: Some(remedy.into()) }
 }
 
+fn ask_for_permit() -> String {
+    format!("annotate the workload with {ANNOTATION}=permit while its node runs")
+}
+
 fn declare_off(node: &str) -> String {
     format!("once the machine is surely off, run `kubectl taint node {node} {OUT_OF_SERVICE}`")
 }
@@ -94,6 +103,7 @@ impl Fate {
             Self::Returns { way, preempts, .. } => {
                 let mut explanation = match way {
                     Way::Spare => plain("Spare", "a spare starts on another node"),
+                    Way::Permit => plain("Permit", "it starts on another node when its permit has ended"),
                     Way::Eviction(why) => why.explain(),
                 };
                 if !preempts.is_empty() {
@@ -120,7 +130,7 @@ impl NoSpare {
             Self::SwitchedOff => {
                 ("NoSpare", "spares are switched off".into(), "take spare-pods out of --disable".into())
             }
-            Self::NoDeployment => ("NoSpare", "only Deployments get spares".into(), SHORTER_TOLERATION.into()),
+            Self::NoDeployment => ("NoSpare", "only Deployments get spares".into(), ask_for_permit()),
             Self::MassFailure => {
                 ("MassFailure", "most nodes would be lost".into(), "repair or delete the lost nodes".into())
             }
@@ -139,31 +149,43 @@ impl NoSpare {
                 format!("it writes to the hostPath volume {volume:?}, whose data stays behind"),
                 "mount the volume read-only, or keep the data on storage that other nodes reach".into(),
             ),
+            Self::PermitRefused(refusal) => {
+                let (why, remedy) = split(refusal);
+                ("PermitRefused", format!("it has no permit: {why}"), remedy)
+            }
         };
         explained(reason, format!("it is replaced only after its eviction, because {why}"), remedy)
     }
 }
 
+/// The refusal of a permit names its remedy after a semicolon.
+fn split(refusal: &permit::Refusal) -> (String, String) {
+    let text = refusal.to_string();
+    let (why, remedy) = text.rsplit_once("; ").unwrap_or((&text, "see the pod's Events"));
+    (why.to_owned(), remedy.to_owned())
+}
+
 fn remedy_for(refusal: &Refusal) -> String {
     match refusal {
-        Refusal::OptedOut | Refusal::UnknownChoice(_) => format!("set {ANNOTATION} to \"spare\""),
+        Refusal::OptedOut | Refusal::UnknownChoice(_) => format!("set {ANNOTATION} to \"spare\" or \"permit\""),
         Refusal::Recreate | Refusal::NoSurge => {
-            format!("if two pods may overlap, use RollingUpdate with a surge; if not, {SHORTER_TOLERATION}")
+            format!("if two pods may overlap, use RollingUpdate with a surge; if not, {}", ask_for_permit())
         }
-        Refusal::WritableVolume(_) => format!("mount the volume read-only, or {SHORTER_TOLERATION}"),
+        Refusal::WritableVolume(_) => format!("mount the volume read-only, or {}", ask_for_permit()),
         Refusal::LongToleration => "shorten or remove its toleration of node.kubernetes.io/unreachable".into(),
         Refusal::NodeName => "remove nodeName from the template".into(),
+        Refusal::Permit => "wait until the pod has the annotation too, or put it into the template".into(),
     }
 }
 
 impl Obstacle {
     fn explain(&self, node: &str) -> Explanation {
+        const MORE_SERVERS: &str = "run three voting servers, and repair those that are down";
         match self {
-            Self::NoMajority => explained(
-                "NoMajority",
-                "no majority of the servers is left to move it",
-                "run three voting servers, and repair those that are down",
-            ),
+            Self::NoMajority => explained("NoMajority", "no majority of the servers is left to move it", MORE_SERVERS),
+            Self::PermitEnds => {
+                explained("NoMajority", "no majority of the servers is left to renew its permit", MORE_SERVERS)
+            }
             Self::BarePod => {
                 explained("BarePod", "no controller replaces it", "run it in a Deployment or a StatefulSet")
             }
@@ -175,16 +197,21 @@ impl Obstacle {
             Self::AttachedVolume(claim) => explained(
                 "AttachedVolume",
                 format!("the volume of its claim {claim:?} stays attached to this node"),
-                declare_off(node),
+                format!("{}; or, {}", ask_for_permit(), declare_off(node)),
             ),
             Self::NodeName => {
                 explained("NodeName", "its template names this node", "remove nodeName from the template")
             }
-            Self::StatefulSet => explained(
-                "StatefulSet",
-                "a StatefulSet's pod is not replaced while it may still run",
-                declare_off(node),
+            Self::NoPermit => explained(
+                "NoPermit",
+                "a StatefulSet's pod without a permit is not replaced while it may still run",
+                format!("{}; or, {}", ask_for_permit(), declare_off(node)),
             ),
+            Self::PermitRefused(refusal) => {
+                let (why, remedy) = split(refusal);
+                let remedy = format!("{remedy}; or, {}", declare_off(node));
+                explained("PermitRefused", format!("it asks for a permit but has none: {why}"), remedy)
+            }
             Self::NeverEvicted => explained(
                 "Toleration",
                 "it tolerates an unreachable node without a time limit",
@@ -195,9 +222,11 @@ impl Obstacle {
                 "evictions stop while most nodes are lost",
                 format!("repair or delete the lost nodes; or, {}", declare_off(node)),
             ),
-            Self::JobWaits => {
-                explained("JobWaits", "its Job replaces a pod only when that has surely ended", declare_off(node))
-            }
+            Self::JobWaits => explained(
+                "JobWaits",
+                "its Job replaces a pod only when that has surely ended",
+                format!("{}; or, {}", ask_for_permit(), declare_off(node)),
+            ),
             Self::JobFails => explained("JobFails", "its Job has no retries left", "raise the Job's backoffLimit"),
             Self::Quota(quota) => explained(
                 "Quota",

@@ -1,5 +1,5 @@
-//! Plays through the loss of each node. Pods move in the order of real time: spares, then evicted pods.
-//! Each takes room and quota from those that follow.
+//! Plays through the loss of each node. Pods move in the order of real time: spares, then pods with a permit, then
+//! evicted pods. Each takes room and quota from those that follow.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -47,10 +47,10 @@ pub fn predict(snapshot: &Snapshot, settings: &Settings, servers: &[Server], usa
     let mut nodes = Vec::new();
     for node in snapshot.nodes.keys().filter(|node| snapshot.is_in_focus(node)) {
         placement.lose(node);
-        let lost = lost_pods(snapshot, &pods, node, &mut placement);
+        let mut lost = lost_pods(snapshot, &pods, node, &mut placement);
         let ends_majority = ends_majority(servers, node);
         let fates = if ends_majority {
-            moves::without_majority(&lost)
+            moves::without_majority(snapshot, &mut lost, node)
         } else {
             Moves::new(snapshot, settings, usage, node, &mut placement).play(&lost)
         };

@@ -27,6 +27,7 @@ mod migration;
 mod namespace;
 mod node;
 mod owner;
+mod permit;
 mod pod;
 mod pod_gc;
 mod policy_types;
@@ -264,6 +265,8 @@ fn all(config: &Config) -> Vec<Controller> {
         }),
         Controller::new("node-controller", "taint-eviction-controller", node::eviction::run),
         Controller::new("node-controller", node::suspicion::NAME, node::suspicion::run),
+        Controller::new("node-controller", permit::fencing::NAME, permit::fencing::run),
+        Controller::new(permit::annotator::NAME, permit::annotator::NAME, permit::annotator::run),
     ];
     if let Some(signers) = config.signers.clone() {
         let (identity, reserved) = ("certificate-controller", signers.reserved.clone());

@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use client::Shared;
 use compact_str::CompactString;
+use failover::choice::{self, Choice};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use k8s_openapi::api::core::v1::{ObjectReference, Toleration};
@@ -53,8 +54,9 @@ pub struct SlimPod {
 }
 
 /// Annotations that controllers read.
-const ANNOTATIONS: [&str; 6] = [
-    failover::choice::ANNOTATION,
+const ANNOTATIONS: [&str; 7] = [
+    choice::ANNOTATION,
+    failover::permit::INHERITED_FROM,
     failover::spare::SPARE_FOR,
     "controller.kubernetes.io/pod-deletion-cost",
     "batch.kubernetes.io/job-completion-index",
@@ -128,6 +130,10 @@ impl SlimPod {
 
     pub fn annotation(&self, key: &str) -> Option<&str> {
         self.annotations.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
+    }
+
+    pub fn asks_for_permit(&self) -> bool {
+        Choice::of(self.annotation(choice::ANNOTATION)) == Ok(Choice::Permit)
     }
 
     pub fn matches(&self, selector: &apimachinery::labels::LabelSelector) -> bool {

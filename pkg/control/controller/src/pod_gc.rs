@@ -116,18 +116,14 @@ impl Controller {
         if pod.node_name.is_empty() {
             if pod.is_deleting() {
                 // No kubelet will ever confirm this deletion.
-                self.fail(&pod, None).await?;
-                self.delete(&pod).await?;
+                remove(&self.context, &pod, None).await?;
             }
             return Ok(None);
         }
         if let Some(node) = self.nodes.get("", &pod.node_name) {
             self.missing.lock().remove(&key);
-            if pod.is_deleting() && is_out_of_service(&node) {
-                self.fail(&pod, None).await?;
-                self.delete(&pod).await?;
-            } else if pod.is_finished() && is_beyond {
-                self.delete(&pod).await?;
+            if pod.is_deleting() && is_out_of_service(&node) || pod.is_finished() && is_beyond {
+                remove(&self.context, &pod, None).await?;
             }
             return Ok(None);
         }
@@ -140,37 +136,30 @@ impl Controller {
         if nodes.get_opt(&pod.node_name).await?.is_some() {
             return Ok(None);
         }
-        self.fail(&pod, Some("PodGC: node no longer exists")).await?;
-        self.delete(&pod).await?;
+        remove(&self.context, &pod, Some(("DeletionByPodGC", "PodGC: node no longer exists"))).await?;
         self.missing.lock().remove(&key);
         Ok(None)
     }
+}
 
-    /// Marks a pod as failed whose containers ended unreported. `disruption` is the message of its condition
-    /// `DisruptionTarget`, if it gets one.
-    async fn fail(&self, pod: &SlimPod, disruption: Option<&str>) -> Result<(), Error> {
-        if pod.is_finished() {
-            return Ok(());
-        }
+/// Deletes a pod without waiting for its node, and marks it as failed unless it has finished. `disruption` has the reason
+/// and the message of its condition `DisruptionTarget`, if it gets one.
+pub async fn remove(context: &Context, pod: &SlimPod, disruption: Option<(&str, &str)>) -> Result<(), Error> {
+    let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
+    if !pod.is_finished() {
         let mut patch = json!({ "metadata": { "uid": pod.uid }, "status": { "phase": "Failed" } });
-        if let Some(message) = disruption {
+        if let Some((reason, message)) = disruption {
             let condition = json!({
-                "type": "DisruptionTarget", "status": "True", "reason": "DeletionByPodGC",
+                "type": "DisruptionTarget", "status": "True", "reason": reason,
                 "message": message, "lastTransitionTime": apimachinery::time::now_rfc3339(),
             });
             patch["status"]["conditions"] = json!([condition]);
         }
-        let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &pod.namespace);
-        let written = api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await;
-        Ok(ignore_not_found(written)?)
+        ignore_not_found(api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await)?;
     }
-
-    async fn delete(&self, pod: &SlimPod) -> Result<(), Error> {
-        let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &pod.namespace);
-        let mut params = delete_uid(&pod.uid);
-        params.grace_period_seconds = Some(0);
-        Ok(ignore_not_found(api.delete(pod.name(), &params).await)?)
-    }
+    let mut params = delete_uid(&pod.uid);
+    params.grace_period_seconds = Some(0);
+    Ok(ignore_not_found(api.delete(pod.name(), &params).await)?)
 }
 
 #[cfg(test)]

@@ -5,11 +5,13 @@
 mod apply;
 mod contents;
 mod family;
+mod timer;
 mod watch;
 
 pub use apply::{Error, apply, remove};
 pub use contents::Contents;
 pub use family::{address_type, prefix};
+pub use timer::Timer;
 pub use watch::Watch;
 
 /// The bit in the mark of packets that the gateway sends to pods. Network policies judge them, unlike others of the node.

@@ -13,11 +13,11 @@ use crate::apply::Error;
 /// The kernel's numbers: the bit of `NFNLGRP_NFTABLES`, `NFT_MSG_GETTABLE` with its subsystem, and so on.
 const EVENTS: u32 = 1 << 6;
 const GET_TABLE: u16 = 10 << 8 | 1;
-const NLM_F_REQUEST: u16 = 1;
-const NLMSG_ERROR: u16 = 2;
+pub(crate) const NLM_F_REQUEST: u16 = 1;
+pub(crate) const NLMSG_ERROR: u16 = 2;
 const NFTA_TABLE_NAME: u16 = 1;
-const NFPROTO_IPV4: u8 = 2;
-const NFPROTO_IPV6: u8 = 10;
+pub(crate) const NFPROTO_IPV4: u8 = 2;
+pub(crate) const NFPROTO_IPV6: u8 = 10;
 
 /// Watches tables in the network namespace of the thread that opened it.
 pub struct Watch {
@@ -65,7 +65,7 @@ impl Watch {
     }
 }
 
-fn socket(groups: u32) -> std::io::Result<OwnedFd> {
+pub(crate) fn socket(groups: u32) -> std::io::Result<OwnedFd> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(netlink::NETFILTER))?;
     net::bind(&socket, &SocketAddrNetlink::new(0, groups))?;

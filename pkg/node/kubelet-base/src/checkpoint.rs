@@ -77,6 +77,12 @@ impl Checkpoint {
         written.inspect_err(|error| warn_once!((), error, pod = pod.describe(), "cannot checkpoint pod")).is_ok()
     }
 
+    /// Makes the saved copy of the pod outlive a power cut.
+    pub async fn flush(&self, uid: &str) -> std::io::Result<()> {
+        tokio::fs::File::open(self.path(uid)).await?.sync_all().await?;
+        tokio::fs::File::open(&self.folder).await?.sync_all().await
+    }
+
     pub fn remove(&self, uid: &str) {
         if is_safe_name(uid) {
             let _ = fs::remove_file(self.path(uid));

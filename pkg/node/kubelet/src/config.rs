@@ -108,6 +108,8 @@ pub struct Config {
     pub node_shutdown: Option<shutdown::Settings>,
     /// Filters the traffic of pods; `None` if another component does.
     pub pod_network: Option<Arc<dyn PodNetwork>>,
+    /// Needs `client`. `None` lets all pods run without permits.
+    pub permits: Option<crate::permits::Settings>,
 }
 
 /// The kubelet's own HTTPS server.
@@ -201,6 +203,7 @@ impl Config {
             containers: Containers::default(),
             node_shutdown: None,
             pod_network: None,
+            permits: None,
         }
     }
 

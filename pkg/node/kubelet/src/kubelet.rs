@@ -33,6 +33,7 @@ use crate::cgroups::Cgroups;
 use crate::config::Config;
 use crate::cpu_manager::CpuManager;
 use crate::lookup_error::LookupError;
+use crate::permits::Permits;
 use crate::pleg::Pleg;
 use crate::pressure::Pressure;
 use crate::probes::Probes;
@@ -56,6 +57,7 @@ pub struct Kubelet {
     pub events: Events,
     pub cgroups: Cgroups,
     pub cpu_manager: CpuManager,
+    pub permits: Option<Permits>,
     pub pressure: Mutex<Pressure>,
     pub volumes: volumes::Plugins,
     pub csi: CsiHost,
@@ -249,10 +251,13 @@ impl Kubelet {
         found.iter().find(|p| !p.is_deleting()).or(found.first()).cloned()
     }
 
+    pub fn own_node(&self) -> Option<Arc<Node>> {
+        self.node.as_ref()?.store().get("", &self.config.node_name)
+    }
+
     pub fn node_view(&self) -> NodeView {
-        let labels = self.node.as_ref().and_then(|n| n.store().get("", &self.config.node_name));
         let mut all = self.config.node_labels.clone();
-        all.extend(labels.and_then(|n| n.metadata.labels.clone()).unwrap_or_default());
+        all.extend(self.own_node().and_then(|n| n.metadata.labels.clone()).unwrap_or_default());
         NodeView {
             name: self.config.node_name.clone(),
             labels: all,
@@ -263,8 +268,7 @@ impl Kubelet {
 
     /// The node with all its labels; `None` until the server has sent it.
     pub fn known_node(&self) -> Option<NodeView> {
-        self.node.as_ref()?.store().get("", &self.config.node_name)?;
-        Some(self.node_view())
+        self.own_node().map(|_| self.node_view())
     }
 
     /// Wakes the worker of the pod.

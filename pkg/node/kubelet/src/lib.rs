@@ -23,6 +23,8 @@ mod lookup_error;
 mod metrics;
 mod mirror;
 mod node;
+mod permit_sync;
+pub mod permits;
 mod pleg;
 mod plugins;
 pub mod pod_network;
@@ -107,6 +109,9 @@ async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error>
     }
     server::start(&kubelet).await?;
     import_pause(&kubelet, &remote).await?;
+    if let Some(permits) = &kubelet.permits {
+        permits.resume().await;
+    }
     start_loops(&kubelet, &remote);
     shutdown.triggered().await;
     Ok(())
@@ -174,6 +179,7 @@ fn build(
             config.containers.static_cpus,
             &config.reservations,
         ),
+        permits: config.permits.clone().map(permits::Permits::new),
         pressure: parking_lot::Mutex::default(),
         services: informers.as_ref().map(|i| i.get(client::Scope::all())),
         node: informers.as_ref().map(|i| i.get(node_scope)),
@@ -305,6 +311,9 @@ fn start_sources(kubelet: &Arc<kubelet::Kubelet>) {
         return;
     };
     start_loop("kubelet-node", kubelet, node::run);
+    if kubelet.permits.is_some() {
+        start_loop("kubelet-permits", kubelet, permit_sync::run);
+    }
     let mirrored = pods.clone();
     start_loop("kubelet-mirror-pods", kubelet, move |kubelet| mirror::run(kubelet, mirrored.clone()));
     let followed = pods.clone();

@@ -6,6 +6,7 @@ mod error;
 mod hung_runtime_tests;
 mod kill;
 mod lifecycle;
+mod permit;
 mod resize;
 #[cfg(test)]
 mod resize_tests;
@@ -93,6 +94,7 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
         recursive_read_only: false,
         resize: Progress::default(),
         starting: Arc::default(),
+        permit: permit::Memory::default(),
     };
     let shutdown = kubelet.shutdown.clone();
     kubelet.shutdown.spawn(async move {
@@ -128,6 +130,7 @@ struct Worker {
     resize: Progress,
     /// Held while the runtime starts a container.
     starting: Arc<tokio::sync::Mutex<()>>,
+    permit: permit::Memory,
 }
 
 /// The delay after a failed sync (the runtime is unavailable, a volume is not ready), which grows with each failure.
@@ -155,7 +158,7 @@ impl Worker {
             let span = tracing::debug_span!("sync_pod", pod = desired.pod.describe());
             // A pod that is deleted while it starts must not wait for the start.
             let (is_first, begun) = (!self.admitted, Instant::now());
-            let outcome = stop.run_until_cancelled(self.sync(&desired.pod).instrument(span)).await;
+            let outcome = stop.run_until_cancelled(self.guarded_sync(&desired.pod).instrument(span)).await;
             crate::metrics::pod_sync(is_first, begun.elapsed());
             match outcome {
                 None => {

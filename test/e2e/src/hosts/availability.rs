@@ -15,7 +15,7 @@ use crate::kubectl::{Kubectl, eventually};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const VICTIM: &str = "agent-1";
-/// Evictions come after 80 s, well after spares.
+/// Evictions come after 80 s, well after spares and permits.
 const FLAGS: &str = " --node-monitor-grace-period=30s --default-unreachable-toleration-seconds=50";
 /// How far the time of a return may be from its prediction. All hosts share one machine, and the build is not optimized.
 const EARLY: u64 = 15;
@@ -25,14 +25,15 @@ const WEB: &str = "docker.io/coracle/web:v1";
 const IMPORTED: &str = "localhost:5000/imported:1";
 
 /// The name of each workload, with the outcome and the reason that the command must give.
-const EXPECTED: [(&str, &str, &str); 12] = [
+const EXPECTED: [(&str, &str, &str); 13] = [
     ("replicated", "staysUp", "Replicas"),
     ("daemon", "endsWithNode", "PartOfNode"),
     ("single", "returns", "Spare"),
+    ("permitted", "returns", "Permit"),
     ("recreated", "returns", "NoSpare"),
     ("limited", "returns", "Quota"),
     ("job", "returns", "NoSpare"),
-    ("stateful", "staysDown", "StatefulSet"),
+    ("stateful", "staysDown", "NoPermit"),
     ("local", "staysDown", "LocalVolume"),
     ("large", "staysDown", "NoRoom"),
     ("choosy", "staysDown", "NoMatchingNode"),
@@ -95,6 +96,8 @@ fn manifests() -> Vec<Value> {
     let apart = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}});
     let mut replicated = deployment("replicated", json!({"containers": [{}], "affinity": apart}));
     replicated["spec"]["replicas"] = json!(2);
+    let mut permitted = plain("StatefulSet", "permitted");
+    permitted["metadata"]["annotations"] = json!({"coracle.io/failover": "permit"});
     let mut recreated = plain("Deployment", "recreated");
     recreated["spec"]["strategy"] = json!({"type": "Recreate"});
     let mut limited = plain("Deployment", "limited");
@@ -108,6 +111,7 @@ fn manifests() -> Vec<Value> {
     vec![
         json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": claim}),
         replicated,
+        permitted,
         recreated,
         limited,
         object("DaemonSet", "daemon", on_victim.clone()),
@@ -135,6 +139,7 @@ fn deploy(k: &Kubectl, victim: &Host) -> anyhow::Result<()> {
     k.apply(&json!({"apiVersion": "v1", "kind": "List", "items": manifests()}).to_string())?;
     let ready = "get pods -A -o 'jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}'";
     k.until(LIMIT, ready, |text| text.matches("True").count() == EXPECTED.len())?;
+    k.until(LIMIT, "get events --field-selector=reason=PermitGranted -o name", |events| !events.is_empty())?;
     // A node lists a new image only after half a minute.
     k.until(LIMIT, "get nodes -o jsonpath={.items[*].status.images}", |images| images.matches(WEB).count() == 4)?;
     k.run("uncordon server-1 server-2 server-3")?;

@@ -31,6 +31,7 @@ const NODES: Who = Who::Group("system:nodes");
 const MANAGER: Who = Who::User("system:kube-controller-manager");
 const CERTIFICATES: Who = Who::Account("kube-system", "certificate-controller");
 const LOCAL_PATH: Who = Who::Account("kube-system", "local-path-provisioner");
+const PERMITS: Who = Who::Account("kube-system", "permit-annotator");
 
 pub const CLUSTER_ROLES: &[RoleRow] = &[
     // Before it reassigns a node's name, the approver checks the newest state.
@@ -80,6 +81,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
             EVENTS,
         ],
     ),
+    role("coracle:permit-annotator", &[("patch", "", "pods", ""), EVENTS]),
 ];
 
 const fn bound(name: &'static str, role: &'static str, who: &'static [Who]) -> BindingRow {
@@ -90,6 +92,7 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
     bound("coracle:node-approver", "coracle:node-approver", &[CERTIFICATES, MANAGER]),
     bound("coracle:joiner", "coracle:joiner", &[JOINERS, NODES]),
     bound("coracle:local-path-provisioner", "coracle:local-path-provisioner", &[LOCAL_PATH, MANAGER]),
+    bound("coracle:permit-annotator", "coracle:permit-annotator", &[PERMITS, MANAGER]),
     bound(
         "coracle:public",
         "coracle:public",

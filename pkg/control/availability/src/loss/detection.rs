@@ -14,7 +14,7 @@ use crate::snapshot::Snapshot;
 const SUSPICION: Duration = Duration::from_secs(5);
 
 pub struct Detection {
-    /// The time until the node counts as lost, for spares.
+    /// The time until the node counts as lost, for spares and permits.
     pub after: Duration,
     pub is_mass_failure: bool,
     pub evicts: bool,

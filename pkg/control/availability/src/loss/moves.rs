@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use controller::{QuotaUsage, lost_nodes};
+use failover::permit;
 use failover::spare::{self, Refusal};
 use failover::storage::Reach;
 use k8s_openapi::api::core::v1::Pod;
@@ -30,6 +31,7 @@ pub struct LostPod<'a> {
 enum Step {
     Done(Fate),
     Spare,
+    Permit,
     Eviction(NoSpare),
 }
 
@@ -52,13 +54,26 @@ fn is_part_of_node(pod: &ActivePod) -> bool {
     matches!(built_in_kind(pod), Some("DaemonSet" | "Node"))
 }
 
-/// Nothing moves.
-pub fn without_majority(lost: &[LostPod<'_>]) -> Vec<Fate> {
+/// `None` if the pod asks for no permit; otherwise whether it has one, or why not.
+fn permit_of(snapshot: &Snapshot, pod: &Pod) -> Option<Result<(), permit::Refusal>> {
+    let node = snapshot.nodes.get(pod.spec.as_ref()?.node_name.as_ref()?)?;
+    permit::is_asked(pod).then(|| permit::refusal(pod, node).map_or(Ok(()), Err))
+}
+
+/// Nothing moves, and the permits of all other nodes end too. Adds the pods that stop there.
+pub fn without_majority<'a>(snapshot: &'a Snapshot, lost: &mut Vec<LostPod<'a>>, node: &str) -> Vec<Fate> {
     let stays = |pod: &LostPod<'_>| match is_part_of_node(pod.active) {
         true => Fate::EndsWithNode,
         false => Fate::StaysDown(Obstacle::NoMajority),
     };
-    lost.iter().map(stays).collect()
+    let mut fates: Vec<Fate> = lost.iter().map(stays).collect();
+    for active in snapshot.pods.iter().filter(|pod| pod.scheduled.node_name != node) {
+        if let Some(whole) = active.whole.as_deref().filter(|whole| permit_of(snapshot, whole) == Some(Ok(()))) {
+            lost.push(LostPod { active, whole, has_successor: false });
+            fates.push(Fate::StaysDown(Obstacle::PermitEnds));
+        }
+    }
+    fates
 }
 
 impl<'a, 'b> Moves<'a, 'b> {
@@ -79,10 +94,17 @@ impl<'a, 'b> Moves<'a, 'b> {
         for (pod, step) in pods.iter().zip(&mut steps).filter(|(_, step)| matches!(step, Step::Spare)) {
             *step = self.spare(pod);
         }
+        for (pod, step) in pods.iter().zip(&mut steps).filter(|(_, step)| matches!(step, Step::Permit)) {
+            self.placement.remove(&pod.active.scheduled);
+            let wait = self.snapshot.nodes.get(self.node).map(|node| permit::moves_after(node)).unwrap_or_default();
+            *step = Step::Done(
+                self.replace(pod, self.detection.after + wait + START, Way::Permit).unwrap_or_else(Fate::StaysDown),
+            );
+        }
         let last = |(pod, step)| match step {
             Step::Done(fate) => fate,
             Step::Eviction(why) => self.evict(pod, why).unwrap_or_else(Fate::StaysDown),
-            Step::Spare => unreachable!("these have moved above"),
+            Step::Spare | Step::Permit => unreachable!("these have moved above"),
         };
         pods.iter().zip(steps).map(last).collect()
     }
@@ -105,13 +127,15 @@ impl<'a, 'b> Moves<'a, 'b> {
         if owner.has_no_retries {
             return down(Obstacle::JobFails);
         }
-        if controller.kind == "StatefulSet" {
-            return down(Obstacle::StatefulSet);
+        let is_stateful = controller.kind == "StatefulSet";
+        match permit_of(self.snapshot, pod.whole) {
+            Some(Ok(())) => Step::Permit,
+            Some(Err(why)) if is_stateful => down(Obstacle::PermitRefused(why)),
+            None if is_stateful => down(Obstacle::NoPermit),
+            _ if owner.waits_for_the_end => down(Obstacle::JobWaits),
+            Some(Err(why)) => Step::Eviction(NoSpare::PermitRefused(why)),
+            None => self.no_spare(pod).map_or(Step::Spare, Step::Eviction),
         }
-        if owner.waits_for_the_end {
-            return down(Obstacle::JobWaits);
-        }
-        self.no_spare(pod).map_or(Step::Spare, Step::Eviction)
     }
 
     /// The claims of the pod that outlive it, with their volumes.

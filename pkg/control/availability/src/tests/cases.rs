@@ -28,7 +28,7 @@ fn each_kind_of_workload_has_its_fate() {
         ("Deployment", &["a", "b"][..], "StaysUp Replicas"),
         ("Deployment", &["a", "a"], SPARE),
         ("StatefulSet", &["a", "b"], "StaysUp Replicas"),
-        ("StatefulSet", &["a"], "StaysDown StatefulSet"),
+        ("StatefulSet", &["a"], "StaysDown NoPermit"),
         ("DaemonSet", &["a", "b"], "EndsWithNode PartOfNode"),
         ("Job", &["a"], "Returns NoSpare 350"),
         ("Database", &["a"], "Unknown OtherController"),
@@ -44,7 +44,7 @@ fn only_a_ready_replica_on_a_live_node_keeps_a_workload_up() {
     cluster.workload("StatefulSet", "w", &["a", "b", "c"], json!({})).lose("b");
     assert_eq!(cluster.verdict("w").message, "1 pod is ready on another node");
     cluster.patch("pods", "w-2", json!({"status": {"conditions": []}}));
-    assert_eq!(cluster.fate("w"), "StaysDown StatefulSet");
+    assert_eq!(cluster.fate("w"), "StaysDown NoPermit");
 }
 
 #[test]
@@ -76,6 +76,37 @@ fn the_flags_of_the_servers_count() {
     cluster.settings.has_scheduler_config = true;
     assert_eq!(cluster.fate("w"), "Returns NoSpare 320");
     assert!(cluster.report().notes[0].contains("--scheduler-config"));
+}
+
+/// A StatefulSet on `node` that asks for a permit, and the part of the node's record that answers.
+fn asking(node: &str, answer: Value) -> Cluster {
+    let mut record = json!({"id": "1", "boot": "first", "seconds": 15, "state": "Granted"});
+    super::merge(&mut record, &answer);
+    let metadata = json!({"annotations": {failover::permit::RECORD: record.to_string()}});
+    let mut cluster = Cluster::of(&["a", "b", "c"]);
+    cluster.patch("nodes", node, json!({"metadata": metadata, "status": {"nodeInfo": {"bootID": "first"}}}));
+    cluster.workload("StatefulSet", "w", &[node], json!({}));
+    cluster.patch("pods", "w-0", json!({"metadata": {"annotations": {"coracle.io/failover": "permit"}}}));
+    cluster
+}
+
+#[test]
+fn only_a_permit_that_the_node_has_confirmed_moves_a_pod() {
+    let covered = json!({"pods/w-0": "Network"});
+    assert_eq!(asking("a", json!({"pods": covered})).fate("w"), "Returns Permit 40");
+    assert_eq!(asking("a", json!({"pods": covered, "seconds": 60})).fate("w"), "Returns Permit 85");
+    assert_eq!(asking("a", json!({})).fate("w"), "StaysDown PermitRefused");
+    let refused = asking("a", json!({"refused": {"pods/w-0": {"FewVoters": 1}}})).verdict("w");
+    assert!(refused.message.ends_with("the cluster has 1"), "{refused:?}");
+    assert!(refused.remedy.is_some_and(|remedy| remedy.starts_with("add servers; or, once")));
+}
+
+#[test]
+fn the_end_of_the_majority_stops_pods_with_permits_on_other_nodes() {
+    let mut cluster = asking("b", json!({"pods": {"pods/w-0": "Network"}}));
+    cluster.servers =
+        ["a", "b", "c"].map(|name| Server { name: name.into(), voter: true, reachable: name != "c" }).into();
+    assert_eq!(cluster.verdict("w").message, "no majority of the servers is left to renew its permit");
 }
 
 #[test]
@@ -224,8 +255,8 @@ fn waiting_pods_get_the_words_of_the_report() {
     assert_eq!(waiting.iter().map(|it| it.pod.uid.as_deref()).collect::<Vec<_>>(), [Some("pods/db-0")]);
     assert_eq!(
         waiting[0].message,
-        "The node a is lost, and this pod stays down (StatefulSet): a StatefulSet's pod is not replaced \
-         while it may still run. Remedy: once the machine is \
+        "The node a is lost, and this pod stays down (NoPermit): a StatefulSet's pod without a permit is not replaced \
+         while it may still run. Remedy: annotate the workload with coracle.io/failover=permit while its node runs; or, once the machine is \
          surely off, run `kubectl taint node a node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`"
     );
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use failover::permit;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use kube::Api;
@@ -50,7 +51,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
         let queue = queue.clone();
         move |change: &Change<Node>| {
             let taints = |node: &Option<Arc<Node>>| node.as_deref().map(no_execute).unwrap_or_default();
-            if taints(&change.old) != taints(&change.new) {
+            let fenced = |node: &Option<Arc<Node>>| node.as_deref().map(permit::to_be_fenced).unwrap_or_default();
+            if taints(&change.old) != taints(&change.new) || fenced(&change.old) != fenced(&change.new) {
                 for pod in by_node.get(&change.key.name) {
                     queue.add(ObjectKey::of(&*pod));
                 }
@@ -106,6 +108,12 @@ impl Controller {
         let left = TIME_TO_REPORT.saturating_sub(self.started.elapsed());
         if !left.is_zero() && no_execute(&node).iter().all(|taint| taint.key == plan::UNREACHABLE) {
             return Ok(Some(left));
+        }
+        // A Job or an operator would start the successor while the permit still runs.
+        let is_only_lost =
+            no_execute(&node).iter().all(|taint| [plan::UNREACHABLE, plan::NOT_READY].contains(&&*taint.key));
+        if is_only_lost && pod.asks_for_permit() && permit::to_be_fenced(&node).contains_key(&*pod.uid) {
+            return Ok(None);
         }
         self.event(&pod, &format!("Marking for deletion Pod {key}"));
         let message = "Taint manager: deleting due to NoExecute taint";

@@ -14,7 +14,7 @@ use std::time::Duration;
 use client::{Change, EventType, Index, ObjectKey, Store, WorkQueue};
 use compact_str::CompactString;
 use failover::spare::SPARE_FOR;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
 use kube::api::PostParams;
 
@@ -26,6 +26,7 @@ use self::spare::Spares;
 use self::spare::plan::{Plan, Stranded};
 use crate::expectations::Expectations;
 use crate::owner;
+use crate::permit;
 use crate::pod::SlimPod;
 use crate::skeleton::{self, Context, Error, SyncResult, Tasks};
 use crate::template;
@@ -39,6 +40,8 @@ const SPARE_RETRY: Duration = Duration::from_secs(10);
 pub async fn run<K: ReplicaKind>(context: Context, spare_pods: Option<SparePods>) -> Result<(), Error> {
     let sets = context.informers.get::<K>(client::Scope::all());
     let pods = context.informers.get::<SlimPod>(client::Scope::all());
+    let nodes = context.informers.get::<Node>(client::Scope::all());
+    nodes.synced().await;
     sets.synced().await;
     pods.synced().await;
     let queue = WorkQueue::new(K::QUEUE);
@@ -54,6 +57,7 @@ pub async fn run<K: ReplicaKind>(context: Context, spare_pods: Option<SparePods>
         orphans: owner::orphan_pods(&pods.store()),
         by_uid: owner::by_uid(&sets.store()),
         sets: sets.store(),
+        nodes: nodes.store(),
         spares,
         context: context.clone(),
     });
@@ -80,6 +84,7 @@ struct Controller<K: ReplicaKind> {
     orphans: Index<SlimPod>,
     by_uid: Index<K>,
     sets: Store<K>,
+    nodes: Store<Node>,
     spares: Option<Arc<Spares>>,
     context: Context,
 }
@@ -116,7 +121,8 @@ impl<K: ReplicaKind> Controller<K> {
         let plan = Plan::of(&pods, &stranded, |pod| pod.is_available(set.min_ready_seconds(), now));
         let lacks = plan::lacks(&*set, &plan.replicas);
         let may_act = settled && set.metadata().deletion_timestamp.is_none();
-        let failure = if may_act { self.manage(&key, &set, &plan, &stranded).await.err() } else { None };
+        let ending = pods.iter().filter(|pod| permit::is_ending(pod, &self.nodes)).count();
+        let failure = if may_act { self.manage(&key, &set, &plan, &stranded, ending).await.err() } else { None };
         // No replica is missing if a spare is refused, so that is no condition.
         let spared = if may_act && lacks == 0 { self.create_spares(&key, &set, &plan.uncovered).await } else { Ok(()) };
         let refused = match &failure {
@@ -142,10 +148,17 @@ impl<K: ReplicaKind> Controller<K> {
         owner::claim_pods(&self.context.client, &**set, candidates, matches, None).await
     }
 
-    /// Creates missing pods or deletes excess ones.
-    async fn manage(&self, key: &ObjectKey, set: &Arc<K>, plan: &Plan, stranded: &Stranded) -> Result<(), Error> {
+    /// Creates missing pods or deletes excess ones. The successors of `ending` pods wait.
+    async fn manage(
+        &self,
+        key: &ObjectKey,
+        set: &Arc<K>,
+        plan: &Plan,
+        stranded: &Stranded,
+        ending: usize,
+    ) -> Result<(), Error> {
         let lacks = plan::lacks(&**set, &plan.replicas);
-        let missing = usize::try_from(lacks).unwrap_or(0).min(BURST);
+        let missing = usize::try_from(lacks).unwrap_or(0).saturating_sub(ending).min(BURST);
         let created = slow_start(missing, || self.create(key, set, None)).await;
         let surplus = usize::try_from(-lacks).unwrap_or(0).min(BURST);
         let mut doomed: Vec<_> = plan.obsolete.iter().take(BURST - surplus).cloned().collect();

@@ -16,6 +16,7 @@ mod hooks;
 mod joining;
 mod load_balancers;
 mod migrations;
+mod permits;
 mod policy_types;
 mod quotas;
 mod running;

@@ -90,6 +90,16 @@ impl Cgroups {
         self.pod_group(pod.qos_class(), pod.uid())
     }
 
+    /// The folders of the pod's group.
+    pub fn pod_folders(&self, pod: &Pod) -> Vec<PathBuf> {
+        let group = self.pod_parent(pod);
+        if self.systemd.is_none() {
+            return self.paths(&group);
+        }
+        let parents: String = group.match_indices('-').map(|(at, _)| format!("{}.slice/", &group[..at])).collect();
+        self.paths(&(parents + &group))
+    }
+
     fn pod_group(&self, class: QosClass, uid: &str) -> String {
         match self.systemd {
             None => format!("{}/pod{uid}", self.class_path(class)),
@@ -318,6 +328,11 @@ mod tests {
         assert_eq!(Cgroups::detect(false).pod_parent(&pod), "/kubepods/besteffort/poda-b");
         let systemd = Cgroups::detect(true);
         assert_eq!(systemd.pod_parent(&pod), "kubepods-besteffort-poda_b.slice");
+        let folder = "kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-poda_b.slice";
+        assert_eq!(
+            Cgroups { version: Version::V2, ..systemd.clone() }.pod_folders(&pod),
+            [Path::new(ROOT).join(folder)]
+        );
         assert_eq!(systemd.class_group(QosClass::Guaranteed), "kubepods.slice");
     }
 

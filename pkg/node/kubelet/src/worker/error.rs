@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use kubelet_devices::claims::ClaimError;
-use kubelet_volumes::volumes::Troubles;
+use kubelet_volumes::volumes::{Troubles, VolumeError};
 
 use crate::lookup_error::LookupError;
 use crate::userns::UserNamespaceError;
@@ -38,6 +38,10 @@ pub enum SyncError {
     Sandbox(#[source] SandboxError),
     #[error("filtering its traffic: {0}")]
     Network(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("its permit: {0}")]
+    Permit(#[from] crate::permits::Error),
+    #[error("releasing its volumes: {0}")]
+    Release(#[source] VolumeError),
     #[error("removing its logs: {0}")]
     Logs(#[source] io::Error),
 }

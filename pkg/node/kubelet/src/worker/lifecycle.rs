@@ -143,11 +143,11 @@ impl Worker {
         self.kubelet.images.forget(pod.uid());
         self.kubelet.crash_backoff.forget(&format!("{}/", pod.uid()));
         self.kubelet.cgroups.remove_pod(&pod);
-        let torn_down = self.volumes.tear_down(&self.kubelet.volumes, pod.uid(), part).await;
+        let torn_down = self.tear_down_volumes(&pod, part).await;
         if let Err(error) = &torn_down {
             warn_once!(pod.uid(), error, pod = pod.describe(), "cannot release volumes, retrying later");
         }
-        torn_down.is_ok()
+        torn_down.is_ok() && self.leave_guard(&pod).await
     }
 
     /// Tells the server that the node has removed the pod. Returns whether the server has deleted it.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::EventType::{Normal, Warning};
 use cri::v1;
+use guard::Request;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::names::reason;
 use kubelet_base::pod::{PodExt as _, as_container};
@@ -52,6 +53,9 @@ impl Worker {
         self.report(pod, false, false);
         if self.is_finished() {
             return Ok(Next::Stop);
+        }
+        if !self.may_run(pod).await? {
+            return Ok(Next::Wait);
         }
         let mut actions = self.plan(pod);
         for (id, name) in resized {
@@ -253,6 +257,7 @@ impl Worker {
         starts.extend(actions.start_init.iter().chain(&actions.start).filter_map(|name| pod.find_container(name)));
         if !starts.is_empty() {
             self.enter_network(pod).await?;
+            self.ask_guard(pod, Request::Start).await?;
         }
         self.start_all(pod, starts, &sandbox_id, &config, &users).await;
         Ok(())

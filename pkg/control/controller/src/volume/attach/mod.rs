@@ -297,6 +297,14 @@ fn is_for(one: &Attachment, volume: &Volume) -> bool {
     volume.csi.as_deref().is_some_and(|csi| name(csi) == *one.name())
 }
 
+/// The pod's volumes, as named in the status of its node.
+pub fn names_in_use(pod: &SlimPod, claims: &Store<Claim>, volumes: &Store<Volume>) -> Vec<CompactString> {
+    let bound = pod.claims.iter().filter_map(|claim| volumes.get("", &claims.get(&pod.namespace, &claim.name)?.volume));
+    let names =
+        bound.filter_map(|volume| volume.csi.as_ref().map(|csi| csi::in_use(&csi.driver, &csi.volume_handle).into()));
+    names.chain(inline::names(pod)).collect()
+}
+
 /// Whether only one node at a time may have the volume. As upstream, a single mode for several nodes is enough.
 pub fn is_for_one_node(volume: &Volume) -> bool {
     let has = |mode: &str| volume.modes.contains([mode].into_iter().collect());

@@ -7,7 +7,16 @@ use super::{NODES, PODS, Script, named, pod_spec, ready};
 const NODE: &str = "/api/v1/nodes/CASE";
 
 pub fn all() -> Vec<Script> {
-    vec![unready_node(), returned_node(), evicted_pod(), node_out_of_service(), pod_range(), time_to_live()]
+    vec![
+        unready_node(),
+        returned_node(),
+        evicted_pod(),
+        cancelled_revocation(),
+        inherited_permit(),
+        node_out_of_service(),
+        pod_range(),
+        time_to_live(),
+    ]
 }
 
 fn node() -> Value {
@@ -67,6 +76,28 @@ fn node_out_of_service() -> Script {
             json!({ "spec": { "taints": [{ "key": "node.kubernetes.io/out-of-service", "effect": "NoExecute" }] } }),
         )
         .until_gone(&format!("{PODS}/web"))
+}
+
+/// The node has booted since, and may run a version without permits.
+fn cancelled_revocation() -> Script {
+    let record = |state: Value| {
+        let record = json!({ "boot": "b", "id": "1", "pods": { "uid": "Network" }, "seconds": 15, "state": state });
+        json!({ "metadata": { "name": "CASE", "annotations": { "coracle.io/permits": record.to_string() } } })
+    };
+    Script::new("permit-controller")
+        .create(NODES, record(json!({ "Revoked": "1" })))
+        .until(NODE, record("Granted".into()))
+}
+
+fn inherited_permit() -> Script {
+    let annotated = |value: Value| json!({ "metadata": { "annotations": { "coracle.io/failover": value } } });
+    let template = json!({ "metadata": { "labels": { "app": "db" } }, "spec": pod_spec() });
+    let spec = json!({ "selector": { "matchLabels": { "app": "db" } }, "template": template });
+    let sets = "/apis/apps/v1/namespaces/CASE/statefulsets";
+    Script::new("permit-annotator")
+        .create(sets, named("db", spec))
+        .merge(&format!("{sets}/db"), annotated("permit".into()))
+        .until(&format!("{PODS}/db-0"), annotated("permit".into()))
 }
 
 fn pod_range() -> Script {

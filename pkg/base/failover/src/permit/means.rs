@@ -1,0 +1,131 @@
+//! How a node can stop a pod while no program of Coracle runs, or why it cannot.
+
+use std::borrow::Borrow;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec};
+use serde::{Deserialize, Serialize};
+
+use super::DISARM;
+use crate::storage::{Reach, is_writable, reaches};
+
+/// With fewer, the loss of one server ends the majority, and so would stop the pods of all other nodes.
+pub const VOTERS_MIN: usize = 3;
+
+/// The timer in the kernel that acts when it is no longer fed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Means {
+    /// Drops the packets of the pod.
+    Network,
+    /// Resets the machine.
+    Watchdog,
+}
+
+/// Why a pod runs without the permit that it asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    #[error("permits need {VOTERS_MIN} voting servers, and the cluster has {0}; add servers")]
+    FewVoters(usize),
+    #[error("a server does not support permits; upgrade all servers")]
+    OldServer,
+    #[error("its node has not confirmed the permit; if the node runs, upgrade Coracle there or read its log")]
+    NoAnswer,
+    #[error("its node is disarmed; remove the annotation {DISARM} from the Node")]
+    Disarmed,
+    #[error("it needs a watchdog, and its node has none that works ({0}); see --watchdog-device")]
+    NoWatchdog(String),
+    #[error("its node cannot filter its packets ({0}); install nftables")]
+    NoFilter(String),
+    #[error("the local volume {0:?} ties it to its node; use storage that other machines can reach")]
+    LocalVolume(String),
+    #[error("it writes to the host's folder {0:?}; mount that read-only, or use a PersistentVolume")]
+    HostPath(String),
+    #[error("it belongs to a DaemonSet, which starts it on no other node")]
+    DaemonSet,
+    #[error("it is a static pod, which starts on no other node")]
+    StaticPod,
+}
+
+impl Refusal {
+    pub const REASON: &str = "PermitRefused";
+
+    /// The message of the pod's Event.
+    pub fn event(&self) -> String {
+        format!("The pod runs without a permit, and does not move early if its node is lost: {self}")
+    }
+}
+
+/// What the pod needs. `bound` finds the PersistentVolume of a claim by the claim's name.
+pub fn means<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str) -> Option<V>) -> Result<Means, Refusal> {
+    if pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "DaemonSet") {
+        return Err(Refusal::DaemonSet);
+    }
+    let Some(spec) = &pod.spec else { return Ok(Means::Watchdog) };
+    let mut means = if can_avoid_a_filter(spec) { Means::Watchdog } else { Means::Network };
+    for (volume, reach) in reaches(pod, bound) {
+        match reach {
+            Reach::Local => return Err(Refusal::LocalVolume(volume.name.clone())),
+            _ if !is_writable(spec, volume) => {}
+            // Its data would stay behind. If it is a mount of the host's, nobody here could unmount it.
+            Reach::HostPath => return Err(Refusal::HostPath(volume.name.clone())),
+            // The kernel writes the pages of a killed process when the link returns.
+            Reach::Shared | Reach::Unknown => means = Means::Watchdog,
+            Reach::Pod => {}
+        }
+    }
+    Ok(means)
+}
+
+/// Whether the pod's packets bypass the rules of its network namespace, or it may remove them.
+fn can_avoid_a_filter(pod: &PodSpec) -> bool {
+    let containers = pod.containers.iter().chain(pod.init_containers.iter().flatten());
+    let mut contexts = containers.filter_map(|container| container.security_context.as_ref());
+    let is_enough = |name: &String| ["ALL", "NET_ADMIN"].contains(&name.to_uppercase().trim_start_matches("CAP_"));
+    pod.host_network == Some(true)
+        || pod.runtime_class_name.as_ref().is_some_and(|name| !name.is_empty())
+        || contexts.any(|context| {
+            let mut added = context.capabilities.iter().flat_map(|capabilities| capabilities.add.iter().flatten());
+            context.privileged == Some(true) || added.any(is_enough)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn judge(spec: Value) -> Result<Means, Refusal> {
+        let pinned = json!({"spec": {"local": {"path": "/a"}, "nodeAffinity": {"required": {}}}});
+        let pinned: PersistentVolume = from_value(pinned).unwrap();
+        means(&from_value(json!({"spec": spec})).unwrap(), |claim| (claim == "local").then_some(&pinned))
+    }
+
+    #[test]
+    fn volumes_decide_the_means() {
+        let mounted = |mut volume: Value, read_only: bool| {
+            volume["name"] = "data".into();
+            judge(
+                json!({"containers": [{"volumeMounts": [{"name": "data", "readOnly": read_only}]}], "volumes": [volume]}),
+            )
+        };
+        let claim = |name| json!({"persistentVolumeClaim": {"claimName": name}});
+        assert_eq!(mounted(json!({"emptyDir": {}}), false), Ok(Means::Network));
+        assert_eq!(mounted(json!({"nfs": {}}), true), Ok(Means::Network));
+        assert_eq!(mounted(json!({"nfs": {}}), false), Ok(Means::Watchdog));
+        assert_eq!(mounted(claim("unknown"), false), Ok(Means::Watchdog));
+        assert_eq!(mounted(claim("local"), true), Err(Refusal::LocalVolume("data".into())));
+        assert_eq!(mounted(json!({"hostPath": {}}), true), Ok(Means::Network));
+        assert_eq!(mounted(json!({"hostPath": {}}), false), Err(Refusal::HostPath("data".into())));
+    }
+
+    #[test]
+    fn a_pod_that_can_avoid_a_filter_needs_the_watchdog() {
+        let adding = |name| json!({"initContainers": [{"securityContext": {"capabilities": {"add": [name]}}}]});
+        let privileged = json!({"containers": [{"securityContext": {"privileged": true}}]});
+        for spec in [json!({"hostNetwork": true}), json!({"runtimeClassName": "kata"}), privileged, adding("NET_ADMIN")]
+        {
+            assert_eq!(judge(spec.clone()), Ok(Means::Watchdog), "{spec}");
+        }
+        assert_eq!(judge(adding("NET_BIND_SERVICE")), Ok(Means::Network));
+    }
+}

@@ -1,0 +1,93 @@
+//! Whether the kernel may still write to a pod's storage. The guard reads only the table of mounts, because a request to storage
+//! that cannot be reached never ends.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+struct Mount<'t> {
+    device: &'t str,
+    at: PathBuf,
+    kind: &'t str,
+    is_writable: bool,
+}
+
+fn mounts(table: &str) -> impl Iterator<Item = Mount<'_>> {
+    table.lines().filter_map(|line| {
+        let (own, of_system) = line.split_once(" - ")?;
+        let [_, _, device, _, at, options, ..] = own.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let at = at.replace("\\040", " ").replace("\\134", "\\").into();
+        Some(Mount { device, at, kind: of_system.split(' ').next()?, is_writable: options.starts_with("rw") })
+    })
+}
+
+/// The kernel's `mountinfo`.
+pub fn table() -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned())
+}
+
+/// The writable mounts below the folder `volumes`.
+fn of_pod<'t>(table: &'t str, volumes: &Path) -> Vec<Mount<'t>> {
+    mounts(table).filter(|mount| mount.is_writable && mount.kind != "tmpfs" && mount.at.starts_with(volumes)).collect()
+}
+
+/// Waits until the file systems below the folder have written their pages. An unmount does not wait if another mount
+/// namespace has a copy. It blocks for as long as the storage is silent, so the guard itself never calls it.
+pub fn flush(volumes: &Path) -> io::Result<()> {
+    for mount in of_pod(&table()?, volumes) {
+        // After an error, the kernel has dropped the pages. A folder that root may not open is left to the unmount.
+        let _ = std::fs::File::open(mount.at).map(rustix::fs::syncfs);
+    }
+    Ok(())
+}
+
+/// The file systems of a pod's volumes, by device and type. Drivers mount them in other places too, and only the last
+/// unmount ends their writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileSystems(BTreeSet<(String, String)>);
+
+impl FileSystems {
+    /// Adds those below the folder `volumes`, and forgets those that are mounted nowhere. `table` is the kernel's
+    /// `mountinfo`. Returns whether anything is still mounted.
+    pub fn observe(&mut self, table: &str, volumes: &Path) -> bool {
+        let name = |mount: &Mount<'_>| (mount.device.to_owned(), mount.kind.to_owned());
+        let of_pod = of_pod(table, volumes);
+        self.0.extend(of_pod.iter().map(name));
+        // The machine's own file systems stay.
+        let own: BTreeSet<_> =
+            mounts(table).filter(|mount| volumes.starts_with(&mount.at)).map(|it| name(&it)).collect();
+        let mounted: BTreeSet<_> = mounts(table).map(|mount| name(&mount)).collect();
+        self.0.retain(|system| mounted.contains(system) && !own.contains(system));
+        !of_pod.is_empty() || !self.0.is_empty()
+    }
+}
+
+/// Whether the folder with one folder for each kind of volume still has a block device.
+pub fn has_devices(devices: &Path) -> bool {
+    let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries(devices).any(|kind| entries(&kind.path()).next().is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROOT: &str =
+        "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 0:30 / /k\\040d/pods/u/volumes/token rw - tmpfs tmpfs rw\n";
+    const STAGED: &str = "3 1 8:16 / /k\\040d/plugins/disk rw shared:4 - ext4 /dev/sdb rw\n";
+    const PUBLISHED: &str = "4 1 8:16 / /k\\040d/pods/u/volumes/csi/data rw - ext4 /dev/sdb rw\n";
+    const OF_ROOT: &str = "5 1 8:1 /srv /k\\040d/pods/u/volumes/csi/folder rw - ext4 /dev/sda1 rw\n";
+
+    #[test]
+    fn a_volume_counts_until_its_last_mount_is_gone() {
+        let mut systems = FileSystems::default();
+        let mut is_mounted = |lines: &[&str]| systems.observe(&lines.concat(), Path::new("/k d/pods/u/volumes"));
+        assert!(!is_mounted(&[ROOT, STAGED]));
+        assert!(is_mounted(&[ROOT, STAGED, PUBLISHED]));
+        assert!(is_mounted(&[ROOT, STAGED]));
+        assert!(is_mounted(&[ROOT, OF_ROOT]));
+        assert!(!is_mounted(&[ROOT]));
+    }
+}

@@ -1,0 +1,104 @@
+//! A guard whose pod is a child of the test, in a control group made of plain files.
+
+use std::fs;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use failover::permit::Record;
+
+use super::*;
+use crate::files::Settings;
+
+struct Bench {
+    dir: tempfile::TempDir,
+    pods: Pods,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder(dir.path().to_owned());
+        folder.set_settings(&Settings { watchdog: dir.path().join("watchdog"), ..Settings::default() }).unwrap();
+        Self { pods: Pods::load(folder).unwrap(), dir }
+    }
+
+    async fn cover(&mut self, means: Means) -> Answer {
+        let order = Order {
+            name: "pod".into(),
+            record: "first".into(),
+            means,
+            has_own_network: false,
+            groups: vec![self.dir.path().to_owned()],
+            volumes: self.dir.path().join("volumes"),
+            devices: self.dir.path().join("devices"),
+        };
+        self.pods.cover("uid".into(), order).await.unwrap()
+    }
+
+    fn run_pod(&self) -> Child {
+        let child = Command::new("sleep").arg("600").spawn().unwrap();
+        fs::write(self.dir.path().join("cgroup.procs"), child.id().to_string()).unwrap();
+        child
+    }
+
+    fn pod(&mut self) -> &mut Covered {
+        self.pods.state.pods.get_mut("uid").unwrap()
+    }
+}
+
+fn permit(record: &str, seconds: u32) -> Permit {
+    Permit::from_read(&Record::new(record.into(), String::new(), seconds), now() - Duration::from_secs(1)).unwrap()
+}
+
+#[tokio::test]
+async fn a_successor_stops_the_pod_whose_permit_has_ended() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.cover(Means::Network).await, Answer::NoPermit);
+    bench.pods.renew(permit("first", 600));
+    assert_eq!(bench.cover(Means::Network).await, Answer::Yes);
+    assert!(matches!(bench.pods.allow("uid", true).await, Err(Error::NoSandbox)));
+    let mut child = bench.run_pod();
+    bench.pods = Pods::load(Folder(bench.dir.path().to_owned())).unwrap();
+    bench.pods.tend().await;
+    assert_eq!(bench.pods.allow("uid", true).await.unwrap(), Answer::Yes);
+    assert!(child.try_wait().unwrap().is_none());
+
+    bench.pod().permit = permit("first", 0);
+    bench.pods.renew(permit("second", 600));
+    bench.pods.tend().await;
+    assert!(!child.wait().unwrap().success());
+    assert_eq!(bench.pods.allow("uid", false).await.unwrap(), Answer::NoPermit);
+    fs::write(bench.dir.path().join("cgroup.procs"), "").unwrap();
+    bench.pods.settle("uid", Progress::Left).await;
+    assert!(bench.pods.is_idle());
+}
+
+#[tokio::test]
+async fn without_a_watchdog_a_pod_that_needs_one_is_refused() {
+    let mut bench = Bench::new();
+    bench.pods.renew(permit("first", 600));
+    assert!(matches!(bench.cover(Means::Watchdog).await, Answer::Refused(Refusal::NoWatchdog(_))));
+    assert!(bench.pods.is_idle());
+}
+
+#[tokio::test]
+async fn a_start_or_a_volume_keeps_a_pod_without_processes_overdue() {
+    let mut bench = Bench::new();
+    bench.pods.renew(permit("first", 600));
+    bench.cover(Means::Network).await;
+    let device = bench.dir.path().join("devices/csi/disk");
+    let pod = bench.pod();
+    pod.order.means = Means::Watchdog;
+    pod.permit = permit("first", 0);
+    assert_eq!(pod.standing(false), Standing::Overdue);
+    pod.is_starting = false;
+    assert_eq!(pod.standing(false), Standing::Gone);
+    fs::create_dir_all(&device).unwrap();
+    assert_eq!(pod.standing(false), Standing::Overdue);
+    pod.is_starting = true;
+    bench.pods.settle("uid", Progress::Settled).await;
+    fs::remove_dir(&device).unwrap();
+    assert_eq!(bench.pod().standing(false), Standing::Overdue, "the kernel may still be writing");
+    bench.pods.settle("uid", Progress::Released).await;
+    assert_eq!(bench.pod().standing(false), Standing::Gone);
+}

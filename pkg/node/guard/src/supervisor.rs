@@ -1,0 +1,130 @@
+//! The kubelet's side: starts a guard when one is needed, talks to it, and replaces it when it falls silent.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use failover::permit::protocol::FEED_EVERY;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+use tokio::process::{Child, Command};
+use tokio::sync::{Mutex, watch};
+
+use crate::files::Folder;
+use crate::messages::{Answer, Reply, Request, Status};
+
+/// Short enough that a successor finds the timers running.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, thiserror::Error)]
+#[error("the guard does not answer: {0}")]
+pub struct Unavailable(#[from] io::Error);
+
+pub struct Supervisor {
+    folder: Folder,
+    guard: Mutex<Option<Connection>>,
+    pods: watch::Sender<BTreeMap<String, Status>>,
+}
+
+/// When it is dropped, the guard goes on while it has pods.
+struct Connection {
+    socket: BufReader<UnixStream>,
+    limit: Duration,
+    _child: Child,
+}
+
+impl Connection {
+    fn start(folder: &Folder) -> io::Result<Self> {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        // The file of this program may have been replaced by another version.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("coracle").arg("guard").arg(&folder.0).env_remove("NOTIFY_SOCKET");
+        let child = command.stdin(OwnedFd::from(theirs)).process_group(0).spawn()?;
+        Ok(Self { socket: BufReader::new(UnixStream::from_std(ours)?), limit: FIRST_ANSWER_LIMIT, _child: child })
+    }
+
+    async fn ask(&mut self, request: &Request) -> io::Result<Reply> {
+        self.socket.write_all((serde_json::to_string(request)? + "\n").as_bytes()).await?;
+        let mut line = String::new();
+        let limit = std::mem::replace(&mut self.limit, ANSWER_LIMIT);
+        match tokio::time::timeout(limit, self.socket.read_line(&mut line)).await?? {
+            0 => Err(io::Error::other("it has ended")),
+            _ => Ok(serde_json::from_str(&line)?),
+        }
+    }
+}
+
+impl Supervisor {
+    pub fn new(folder: Folder) -> Arc<Self> {
+        Arc::new(Self { folder, guard: Mutex::default(), pods: watch::Sender::default() })
+    }
+
+    /// The covered pods by UID, as of the last answer.
+    pub fn pods(&self) -> watch::Receiver<BTreeMap<String, Status>> {
+        self.pods.subscribe()
+    }
+
+    pub fn status(&self, uid: &str) -> Option<Status> {
+        self.pods.borrow().get(uid).cloned()
+    }
+
+    /// Ends a guard that only waits for its first permit.
+    pub async fn dismiss(&self) {
+        let mut guard = self.guard.lock().await;
+        if self.pods.borrow().is_empty() {
+            *guard = None;
+        }
+    }
+
+    /// Safe to cancel.
+    pub async fn ask(self: &Arc<Self>, request: Request) -> Result<Answer, Unavailable> {
+        let this = self.clone();
+        let exchange = tokio::spawn(async move {
+            let mut guard = this.guard.lock().await;
+            let reply = this.exchange(&mut guard, &request).await?;
+            if reply.pods.is_empty() && reply.answer != Answer::NoPermit {
+                *guard = None;
+            }
+            this.pods.send_if_modified(|pods| std::mem::replace(pods, reply.pods) != *pods);
+            Ok(reply.answer)
+        });
+        exchange.await.map_err(io::Error::other)?
+    }
+
+    async fn exchange(&self, guard: &mut Option<Connection>, request: &Request) -> io::Result<Reply> {
+        if let Some(running) = guard {
+            match running.ask(request).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => tracing::warn!(%error, "replacing the guard"),
+            }
+        }
+        *guard = None;
+        let mut started = Connection::start(&self.folder)?;
+        let reply = started.ask(request).await?;
+        *guard = Some(started);
+        Ok(reply)
+    }
+
+    /// Replaces the guard of an earlier Coracle, if there is one. Call this first.
+    pub async fn resume(self: &Arc<Self>) -> Result<(), Unavailable> {
+        let saved = self.folder.load()?;
+        if saved.pods.is_empty() && !saved.uses_watchdog { Ok(()) } else { self.ask(Request::Status).await.map(drop) }
+    }
+
+    /// Asks the guard for signs of life while it has pods. Never returns.
+    pub async fn watch(self: &Arc<Self>) {
+        let mut pods = self.pods();
+        while pods.wait_for(|pods| !pods.is_empty()).await.is_ok() {
+            if let Err(error) = self.ask(Request::Status).await
+                && client::should_log(("guard", error.to_string()))
+            {
+                tracing::error!(%error, "pods with permits are about to be stopped");
+            }
+            tokio::time::sleep(FEED_EVERY / 2).await;
+        }
+    }
+}
