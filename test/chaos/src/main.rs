@@ -1,8 +1,8 @@
 //! Real servers that fail while clients write, read and watch, and a check of everything that these clients saw.
 //!
 //! `histories` injects random, overlapping faults and checks the clients' observations. `kills` kills the leader
-//! repeatedly under load and measures the recovery. `clusters` breaks whole clusters with pods. Start reading at
-//! [`history`], [`kills`] and [`clusters`].
+//! repeatedly under load and measures the recovery. `clusters` breaks whole clusters with pods, and `permits` checks
+//! that protected pods never run twice meanwhile. Start reading at [`history`], [`kills`], [`clusters`] and [`permits`].
 
 mod caller;
 mod clusters;
@@ -12,9 +12,12 @@ mod group;
 mod history;
 mod kills;
 mod lanes;
+mod machines;
+mod permits;
 mod plan;
 mod probes;
 mod registers;
+mod seeds;
 mod timings;
 mod views;
 mod watching;
@@ -37,6 +40,8 @@ enum Options {
     Timings(timings::Options),
     /// Break the machines of whole clusters with an application, and check that they heal by themselves
     Clusters(clusters::Options),
+    /// Cut off and freeze machines with protected pods, and check that no pod writes after its successor
+    Permits(permits::Options),
 }
 
 #[derive(clap::Args, Clone)]
@@ -85,8 +90,11 @@ fn main() -> ExitCode {
     if let (Options::Histories(options), false) = (&options, lanes::is_one()) {
         return finish(lanes::run(options));
     }
-    if let (Options::Clusters(options), None) = (&options, clusters::own_seed()) {
-        return finish(Ok(clusters::run_all(options)));
+    if let Options::Clusters(clusters::Options { seeds, .. }) | Options::Permits(permits::Options { seeds, .. }) =
+        &options
+        && seeds::own_seed().is_none()
+    {
+        return finish(Ok(seeds::run_all(seeds)));
     }
     if !host::is_inside() {
         return host::enter();
@@ -99,7 +107,12 @@ fn main() -> ExitCode {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(8).enable_all().build()?;
         match options {
             Options::Histories(options) => runtime.block_on(history::run(&options)),
-            Options::Clusters(options) => runtime.block_on(clusters::run_one(&options)),
+            Options::Clusters(options) => {
+                runtime.block_on(seeds::run_one(async |machines, seed| clusters::play(machines, seed, &options).await))
+            }
+            Options::Permits(options) => {
+                runtime.block_on(seeds::run_one(async |machines, seed| permits::play(machines, seed, &options).await))
+            }
             Options::Timings(options) => runtime.block_on(timings::run(&options)),
             Options::Kills(options) => runtime.block_on(kills::run(&options)),
         }

@@ -7,33 +7,14 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 
+use crate::machines::{Fault, Step};
+
 /// The shortened grace period of nodes and toleration of pods, in seconds.
 pub const GRACE: u64 = 20;
 pub const TOLERATION: u64 = 15;
 /// Incidents begin within this time, so that most of them overlap.
 const BEGINNINGS: Range<u64> = 0..30;
 const INCIDENTS_PER_SEED: usize = 5;
-
-/// A fault of one machine, which lasts until its repair.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Fault {
-    PowerCut,
-    NetworkCut,
-    Freeze,
-    SlowDisk,
-    FullDisk,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Step {
-    /// The number is the machine's position.
-    Break(Fault, usize),
-    Repair(Fault, usize),
-    /// Restores the snapshot from before all faults.
-    Restore,
-    /// A kubectl command, which may fail.
-    Change(String),
-}
 
 struct Planner {
     random: StdRng,

@@ -29,6 +29,8 @@ mod manual;
 mod monitoring;
 mod offsite;
 pub mod pair;
+pub mod partition;
+mod permits;
 mod policies;
 mod power;
 pub mod registry;
@@ -69,7 +71,7 @@ use groups::Groups;
 
 /// The switch. It is also the hosts' default gateway, a machine outside the cluster.
 const SWITCH: &str = "hosts0";
-const GATEWAY: &str = "172.30.8.1";
+pub const GATEWAY: &str = "172.30.8.1";
 const GATEWAY_V6: &str = "fd08::1";
 /// Time for a process to end by itself.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
@@ -225,6 +227,8 @@ impl Host {
         ensure!(self.coracle.is_none(), "coracle runs already on {}", self.name);
         let log = File::options().create(true).append(true).open(self.log_path())?;
         let mut command = self.command(&self.program);
+        // The hosts share this machine's kernel, and must not start its watchdog.
+        command.env("CORACLE_WATCHDOG_DEVICE", "/run/no-watchdog");
         command.envs(self.environment.iter().cloned());
         command.args(line.split(' ')).arg(host::EVICTION).stdout(log.try_clone()?).stderr(log);
         self.coracle = Some(command.spawn().context("the coracle binary starts")?);
@@ -245,6 +249,13 @@ impl Host {
     /// Returns the IDs of all processes on this host, those of containers included.
     pub fn processes(&self) -> Vec<u32> {
         self.groups.processes()
+    }
+
+    /// Returns the ID of the process that guards pods with permits, if one runs.
+    pub fn guard(&self) -> Option<u32> {
+        let is_guard =
+            |pid: &u32| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"coracle-guard\n");
+        self.processes().into_iter().find(is_guard)
     }
 
     /// Returns the folder in `/proc` that leads to this host's files and namespaces.

@@ -50,6 +50,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("spares_follow_a_leader", super::spares::follow_a_leader),
     ("a_power_cut_is_predicted", super::availability::predicted),
     ("a_stateful_pod_runs_once", super::stateful::runs_once),
+    ("permits_follow_the_administrator", super::permits::follow_the_administrator),
     ("work_moves_off_nodes", work::moves),
     ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
     ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),

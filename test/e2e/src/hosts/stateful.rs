@@ -12,7 +12,7 @@ use crate::kubectl::eventually;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
-const WORKLOAD: &str = "
+pub(super) const WORKLOAD: &str = "
 apiVersion: apps/v1
 kind: KIND
 metadata: {name: APP}
@@ -27,7 +27,7 @@ spec:
 ";
 
 /// Waits until the pods of exactly these workloads have processes on the host.
-fn until_running(host: &Host, expected: &[&str]) -> anyhow::Result<()> {
+pub(super) fn until_running(host: &Host, expected: &[&str]) -> anyhow::Result<()> {
     eventually(LIMIT, || {
         let processes = pod_processes(host);
         let mut running: Vec<&str> = processes.iter().filter_map(|process| process.pod.split('-').next()).collect();

@@ -2,7 +2,8 @@
 //!
 //! Environment: `WEB_VERSION` (part of responses), `WEB_LISTEN` (port, default 8080; a Service named web would set
 //! `WEB_PORT`), `WEB_START_DELAY_MS` (readiness and liveness fail until then), `WEB_STOP_DELAY_MS` (duration of the
-//! reaction to SIGTERM). `web get URL` requests an http URL, for images without other tools.
+//! reaction to SIGTERM). `web get URL` requests an http URL, for images without other tools. `web record ADDRESS TEXT`
+//! sends the text in a datagram twenty times a second, until it is killed.
 //!
 //! Paths: see [`answer`]. The same port echoes UDP datagrams with the host name in front, and supports enough gRPC for
 //! `grpc.health.v1.Health/Check`. It must not know Kubernetes.
@@ -47,7 +48,8 @@ fn main() -> ExitCode {
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] | ["serve"] => serve(),
         ["get", url] => http::fetch(url).map(|(code, body)| println!("{code}\n{body}")),
-        _ => Err("usage: web [serve] | web get URL".into()),
+        ["record", address, text] => record(address, text),
+        _ => Err("usage: web [serve] | web get URL | web record ADDRESS TEXT".into()),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -99,6 +101,15 @@ fn serve() -> Result<(), String> {
         std::thread::sleep(stop_delay);
     }
     Ok(())
+}
+
+fn record(address: &str, text: &str) -> Result<(), String> {
+    let socket = UdpSocket::bind("0.0.0.0:0").map_err(|e| e.to_string())?;
+    loop {
+        // A pod without a network keeps trying.
+        let _ = socket.send_to(text.as_bytes(), address);
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }
 
 fn env_or(name: &str, default: &str) -> String {

@@ -10,14 +10,46 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use e2e::host;
-use e2e::hosts::Host;
 use e2e::hosts::application::{self, NAMES, SERVERS};
+use e2e::hosts::{Host, partition};
+use e2e::kubectl::eventually;
+use serde_json::Value;
 
-use super::schedule::{Fault, Step};
-
+const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 const SLOW_SYNC_MICROS: u64 = 400_000;
 /// A disk can be filled quickly, and has more room than the kubelet's eviction threshold.
 const DISK_SIZE: &str = "900m";
+
+/// A fault of one machine, which lasts until its repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Fault {
+    PowerCut,
+    NetworkCut,
+    /// The machine reaches only the gateway, and the other machines with this fault.
+    Partition,
+    Freeze,
+    /// The guard of the permits stands still.
+    GuardFreeze,
+    SlowDisk,
+    FullDisk,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step {
+    /// The number is the machine's position.
+    Break(Fault, usize),
+    Repair(Fault, usize),
+    /// Restores the snapshot from before all faults.
+    Restore,
+    /// Kills Coracle on the store's leader, and starts it again after the election.
+    ReplaceLeader,
+    /// Declares the revoked permits of a machine ended, as a controller would that does not wait.
+    FenceEarly(usize),
+    /// Sets a machine's wall clock this many seconds from the real time.
+    SetClock(usize, i64),
+    /// A kubectl command, which may fail.
+    Change(String),
+}
 
 pub struct Machines {
     pub hosts: Vec<Host>,
@@ -28,6 +60,11 @@ pub struct Machines {
 
 fn file(machine: usize, name: &str) -> PathBuf {
     host::work_dir().join(NAMES[machine]).join(name)
+}
+
+/// Changes a number in the file that the preloaded library reads.
+fn set_preloaded(machine: usize, offset: u64, number: [u8; 8]) -> anyhow::Result<()> {
+    Ok(File::options().write(true).open(file(machine, "faults"))?.write_all_at(&number, offset)?)
 }
 
 impl Machines {
@@ -47,13 +84,27 @@ impl Machines {
         Ok(Self { hosts, causes: HashMap::new(), changes: Vec::new() })
     }
 
+    /// Takes each step at its second.
+    pub async fn follow(&mut self, steps: impl IntoIterator<Item = (u64, Step)>) -> anyhow::Result<()> {
+        let mut now = 0;
+        for (at, step) in steps {
+            tokio::time::sleep(Duration::from_secs(at - std::mem::replace(&mut now, at))).await;
+            println!("{:.1} {step:?}", jiff::Timestamp::now());
+            self.take(&step).with_context(|| format!("{step:?}"))?;
+        }
+        Ok(())
+    }
+
     /// Takes a step. Fails if a coracle process has ended by itself, because the test restarts none.
-    pub fn take(&mut self, step: &Step) -> anyhow::Result<()> {
+    fn take(&mut self, step: &Step) -> anyhow::Result<()> {
         self.hosts.iter_mut().try_for_each(Host::check_alive)?;
         match *step {
             Step::Break(fault, machine) => self.count(fault, machine, |causes| causes + 1),
             Step::Repair(fault, machine) => self.count(fault, machine, |causes| causes.saturating_sub(1)),
             Step::Restore => self.restore(),
+            Step::ReplaceLeader => self.replace_leader(),
+            Step::FenceEarly(machine) => self.fence_early(machine),
+            Step::SetClock(machine, seconds) => set_preloaded(machine, 0, (seconds * 1_000_000_000).to_ne_bytes()),
             Step::Change(ref line) => self.change(line),
         }
     }
@@ -88,9 +139,13 @@ impl Machines {
             (Fault::NetworkCut, true) => host.unplug(),
             (Fault::NetworkCut, false) => host.plug_in(),
             (Fault::Freeze, _) => host.signal(if is_broken { "STOP" } else { "CONT" }),
+            (Fault::GuardFreeze, _) => signal_guard(host, if is_broken { "STOP" } else { "CONT" }),
+            (Fault::Partition, _) => {
+                let apart = (0..NAMES.len()).filter(|machine| self.has(Fault::Partition, *machine));
+                partition::set_apart(&apart.map(|machine| &self.hosts[machine]).collect::<Vec<_>>())
+            }
             (Fault::SlowDisk, _) => {
-                let micros = if is_broken { SLOW_SYNC_MICROS } else { 0 };
-                Ok(File::options().write(true).open(file(machine, "faults"))?.write_all_at(&micros.to_ne_bytes(), 8)?)
+                set_preloaded(machine, 8, if is_broken { SLOW_SYNC_MICROS } else { 0 }.to_ne_bytes())
             }
             (Fault::FullDisk, true) => {
                 match io::copy(&mut File::open("/dev/zero")?, &mut File::create(file(machine, "data/fill"))?) {
@@ -102,11 +157,36 @@ impl Machines {
         }
     }
 
+    fn answering_server(&self) -> Option<&Host> {
+        let silencing = [Fault::PowerCut, Fault::NetworkCut, Fault::Partition, Fault::Freeze];
+        let server = (0..SERVERS).find(|server| !silencing.iter().any(|fault| self.has(*fault, *server)))?;
+        Some(&self.hosts[server])
+    }
+
+    fn replace_leader(&mut self) -> anyhow::Result<()> {
+        let leader = application::leader(self.answering_server().context("no server answers")?)?;
+        self.hosts[leader].kill()?;
+        let other = &self.hosts[(leader + 1) % SERVERS];
+        eventually(ELECTION_LIMIT, || {
+            Some(application::leader(other)?).filter(|new| *new != leader).context("no other server leads")
+        })?;
+        self.hosts[leader].relaunch()
+    }
+
+    fn fence_early(&self, machine: usize) -> anyhow::Result<()> {
+        let k = self.answering_server().context("no server answers")?.kubectl()?;
+        let node = NAMES[machine];
+        let line = format!(r"get node {node} -o 'jsonpath={{.metadata.annotations.coracle\.io/permits}}'");
+        let mut record: Value =
+            serde_json::from_str(&k.until(ELECTION_LIMIT, &line, |text| text.contains("Revoked"))?)?;
+        record["state"] = "Fenced".into();
+        k.run(&format!("annotate --overwrite node {node} 'coracle.io/permits={record}'")).map(drop)
+    }
+
     /// Runs kubectl in the background, with a server that can answer if there is one.
     fn change(&mut self, line: &str) -> anyhow::Result<()> {
-        let silencing = [Fault::PowerCut, Fault::NetworkCut, Fault::Freeze];
-        if let Some(server) = (0..SERVERS).find(|server| !silencing.iter().any(|fault| self.has(*fault, *server))) {
-            self.changes.push(self.hosts[server].kubectl()?.start(&format!("--request-timeout=5s {line}"))?);
+        if let Some(server) = self.answering_server() {
+            self.changes.push(server.kubectl()?.start(&format!("--request-timeout=5s {line}"))?);
         }
         Ok(())
     }
@@ -125,4 +205,10 @@ impl Machines {
         }
         Ok(())
     }
+}
+
+/// A running Coracle replaces a guard that stands still, so the guard may be another one by now, or gone.
+fn signal_guard(host: &Host, signal: &str) -> anyhow::Result<()> {
+    let signalled = host.guard().context("no guard runs").and_then(|pid| host::shell(&format!("kill -{signal} {pid}")));
+    if signal == "CONT" { Ok(()) } else { signalled.map(drop) }
 }

@@ -1,0 +1,135 @@
+//! Permits in an administrator's day: they come and go without a restart of the pod, and outlast maintenance.
+//! `test/chaos` has the faults.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+
+use super::Host;
+use super::application::pod_processes;
+use super::scenarios::explained;
+use super::stateful::{WORKLOAD, until_running};
+use super::together::{hosts, start, step};
+use crate::kubectl::{Kubectl, eventually};
+
+const LIMIT: Duration = Duration::from_secs(90);
+const RECORD: &str = r"get node agent-1 -o 'jsonpath={.metadata.annotations.coracle\.io/permits}'";
+/// Longer than a permit and the timer in the kernel together.
+const BEYOND_A_PERMIT: Duration = Duration::from_secs(21);
+
+fn until_event(k: &Kubectl, pod: &str, reason: &str, words: &str) -> anyhow::Result<()> {
+    let line =
+        format!("get events --field-selector=involvedObject.name={pod},reason={reason} -o jsonpath={{..message}}");
+    k.until(LIMIT, &line, |messages| messages.contains(words)).map(drop)
+}
+
+fn until_covered(k: &Kubectl) -> anyhow::Result<()> {
+    k.until(LIMIT, RECORD, |record| record.contains("Granted") && record.contains("Network")).map(drop)
+}
+
+fn until_no_guard(host: &Host) -> anyhow::Result<()> {
+    eventually(LIMIT, || {
+        ensure!(host.guard().is_none(), "a guard runs");
+        Ok(())
+    })
+}
+
+/// Runs `work`. Then the pods must keep their processes and their network for longer than a permit.
+fn undisturbed(hosts: &mut [Host], work: impl FnOnce(&mut [Host]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let before = pod_processes(&hosts[3]);
+    let address = hosts[0].kubectl()?.run("get pod db-0 -o jsonpath={.status.podIP}")?;
+    work(hosts)?;
+    // Only time can show that nothing happens.
+    std::thread::sleep(BEYOND_A_PERMIT);
+    ensure!(pod_processes(&hosts[3]) == before, "a pod was stopped");
+    hosts[3].run(&format!("curl --silent --fail --max-time 3 http://{address}:8080/hostname")).map(drop)
+}
+
+fn restart_and_rotate(hosts: &mut [Host]) -> anyhow::Result<()> {
+    for host in hosts.iter_mut() {
+        host.terminate()?;
+        host.relaunch()?;
+        if host.name.starts_with("server") {
+            super::joining::wait_members(host, 3)?;
+        }
+    }
+    hosts[0].coracle("certificate rotate-ca").map(drop)
+}
+
+/// A pod that would need a watchdog runs without a permit on a host that has none.
+fn refuse(k: &Kubectl) -> anyhow::Result<()> {
+    let pod = r#"{"spec": {"nodeName": "server-1", "hostNetwork": true}}"#;
+    k.run(&format!(
+        "run host --image=docker.io/coracle/web:v1 --annotations=coracle.io/failover=permit '--overrides={pod}'"
+    ))?;
+    until_event(k, "host", "PermitRefused", "it needs a watchdog")?;
+    k.run("wait --for=condition=Ready pod/host --timeout=60s")?;
+    k.run("delete pod host --grace-period=1").map(drop)
+}
+
+/// The pod is replaced while Coracle is away, as by a restore.
+fn replace_unseen(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
+    let before = pod_processes(agent);
+    agent.terminate()?;
+    k.run("delete pod db-0 --force")?;
+    let successor = r"get pod db-0 -o 'jsonpath={.spec.nodeName},{.metadata.annotations.coracle\.io/failover}'";
+    k.until(LIMIT, successor, |found| found == "agent-1,permit")?;
+    agent.relaunch()?;
+    let running = eventually(LIMIT, || {
+        let running = pod_processes(agent);
+        ensure!(running.iter().any(|process| !before.contains(process)), "the successor has not started");
+        Ok(running)
+    })?;
+    ensure!(running.len() == 1, "both pods run: {running:?}");
+    k.run("wait --for=condition=Ready pod/db-0 --timeout=60s").map(drop)
+}
+
+pub fn follow_the_administrator() -> anyhow::Result<()> {
+    explained(hosts(3, 1)?, |hosts| {
+        step("nodes are Ready", || start(hosts, 3, ""))?;
+        let k = hosts[0].kubectl()?;
+        step("a pod that cannot be stopped is refused", || refuse(&k))?;
+        k.run("cordon server-1 server-2 server-3")?;
+        k.apply(&WORKLOAD.replace("KIND", "StatefulSet").replace("APP", "db"))?;
+        k.run("rollout status statefulset/db --timeout=60s")?;
+        step("a running pod gets a permit, and outlasts restarts and new authorities", || {
+            undisturbed(hosts, |hosts| {
+                k.run("annotate namespace default coracle.io/failover=permit")?;
+                until_event(&k, "db-0", "PermitGranted", "after 15 s")?;
+                restart_and_rotate(hosts)
+            })
+        })?;
+        let k = hosts[0].kubectl()?;
+        step("a disarmed node keeps its pod during a cut", || {
+            undisturbed(hosts, |hosts| {
+                k.run("annotate node --all coracle.io/disarm-permits=true")?;
+                until_event(&k, "db-0", "PermitRefused", "disarmed")?;
+                until_no_guard(&hosts[3])?;
+                hosts[3].unplug()
+            })?;
+            hosts[3].plug_in()
+        })?;
+        step("an armed node stops it without a majority, and starts it again", || {
+            k.run("annotate node --all coracle.io/disarm-permits-")?;
+            until_covered(&k)?;
+            let uid = k.run("get pod db-0 -o jsonpath={.metadata.uid}")?;
+            hosts[1..3].iter_mut().try_for_each(Host::kill)?;
+            until_running(&hosts[3], &[])?;
+            hosts[1..3].iter_mut().try_for_each(Host::relaunch)?;
+            until_running(&hosts[3], &["db"])?;
+            k.until(LIMIT, "get pod db-0 -o jsonpath={..restartCount},{..ready}", |status| status == "1,true")?;
+            ensure!(k.run("get pod db-0 -o jsonpath={.metadata.uid}")? == uid, "the pod was replaced");
+            Ok(())
+        })?;
+        step("a successor on the same node waits for the old pod", || replace_unseen(&k, &mut hosts[3]))?;
+        step("without the annotation, nothing is left", || {
+            undisturbed(hosts, |hosts| {
+                k.run("annotate namespace default coracle.io/failover-")?;
+                k.until(LIMIT, "get nodes,pods -o jsonpath={..annotations}", |all| {
+                    !all.contains("permits") && !all.contains("failover")
+                })?;
+                hosts.iter().try_for_each(until_no_guard)
+            })
+        })
+    })
+}
