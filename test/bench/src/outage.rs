@@ -53,6 +53,7 @@ enum Outage {
     StatefulSet,
     OneReplicaWithoutSpare,
     OneReplicaOnLeaderWithoutSpare,
+    StatefulSetWithoutPermit,
 }
 
 impl Outage {
@@ -66,9 +67,10 @@ impl Outage {
             Self::LostMajority => "Lost majority",
             Self::OneReplica => "One replica",
             Self::OneReplicaOnLeader => "One replica, on the leader",
-            Self::StatefulSet => "StatefulSet",
+            Self::StatefulSet => "StatefulSet with a permit",
             Self::OneReplicaWithoutSpare => "One replica, with --disable spare-pods",
             Self::OneReplicaOnLeaderWithoutSpare => "One replica, on the leader, with --disable spare-pods",
+            Self::StatefulSetWithoutPermit => "StatefulSet without a permit",
         }
     }
 
@@ -79,7 +81,8 @@ impl Outage {
             | Self::OneReplicaOnLeader
             | Self::OneReplicaWithoutSpare
             | Self::OneReplicaOnLeaderWithoutSpare => Some(Workload::Deployment),
-            Self::StatefulSet => Some(Workload::StatefulSet),
+            Self::StatefulSet => Some(Workload::StatefulSet { has_permit: true }),
+            Self::StatefulSetWithoutPermit => Some(Workload::StatefulSet { has_permit: false }),
             _ => None,
         }
     }
@@ -91,7 +94,8 @@ impl Outage {
             | Self::MachineOffUnchecked
             | Self::OneReplica
             | Self::OneReplicaWithoutSpare
-            | Self::StatefulSet => vec![AGENT],
+            | Self::StatefulSet
+            | Self::StatefulSetWithoutPermit => vec![AGENT],
             Self::AgentCrash | Self::RollingUpgrade => Vec::new(),
             Self::LeaderOff | Self::OneReplicaOnLeader | Self::OneReplicaOnLeaderWithoutSpare => {
                 vec![leader(&hosts[0])?]

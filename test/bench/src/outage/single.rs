@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(400);
 #[derive(Clone, Copy)]
 pub enum Workload {
     Deployment,
-    StatefulSet,
+    StatefulSet { has_permit: bool },
 }
 
 /// Replaces the pods of the Deployment `web` with one pod on this machine. Nothing ties the pod to the machine.
@@ -30,8 +30,11 @@ pub fn install(workload: Workload, hosts: &[Host], machine: usize) -> anyhow::Re
         "metadata": {"name": "single"},
         "spec": {"replicas": 1, "selector": web["spec"]["selector"], "template": web["spec"]["template"]},
     });
-    if matches!(workload, Workload::StatefulSet) {
+    if let Workload::StatefulSet { has_permit } = workload {
         single["kind"] = json!("StatefulSet");
+        if has_permit {
+            single["metadata"]["annotations"] = json!({"coracle.io/failover": "permit"});
+        }
     }
     k.run("delete deployment web --cascade=foreground")?;
     let others = format!("-l kubernetes.io/hostname!={}", hosts[machine].name);
@@ -41,6 +44,9 @@ pub fn install(workload: Workload, hosts: &[Host], machine: usize) -> anyhow::Re
     k.run(&format!("uncordon {others}"))?;
     let is_placed = pod_processes(&hosts[machine]).iter().any(|process| process.pod.starts_with("single-"));
     ensure!(is_placed, "the pod runs on another machine");
+    if matches!(workload, Workload::StatefulSet { has_permit: true }) {
+        k.until(LIMIT, "get events --field-selector reason=PermitGranted -o name", |events| !events.is_empty())?;
+    }
     Ok(())
 }
 
