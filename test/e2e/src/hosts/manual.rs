@@ -259,6 +259,16 @@ fn pending(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
 fn declare_off(manual: &Manual, hosts: &[Host]) -> anyhow::Result<()> {
     const PAGE: &str = "docs/failover.md";
     manual.follow(&hosts[0], (PAGE, "Check before it happens", 1), &[])?;
+    let k = hosts[0].kubectl()?;
+    k.apply(&super::stateful::WORKLOAD.replace("KIND", "StatefulSet").replace("APP", "db"))?;
+    manual.follow(&hosts[0], (PAGE, "Permits", 0), &[])?;
+    eventually(LIMIT, || {
+        let events = manual.follow(&hosts[0], (PAGE, "Permits", 1), &[])?;
+        ensure!(events.contains("permits need 3 voting servers"), "the Events are {events}");
+        Ok(())
+    })?;
+    manual.follow(&hosts[0], (PAGE, "The price", 0), &[])?;
+    k.run("delete statefulset db --cascade=foreground")?;
     let said = manual.follow(&hosts[0], (PAGE, "Pods that must be alone", 0), &[("NODE", "agent-1")])?;
     ensure!(said == "node/agent-1 tainted", "kubectl says {said:?}");
     Ok(())
