@@ -33,6 +33,7 @@ pub mod security;
 mod shared_settings;
 pub mod snapshots;
 pub mod store;
+mod trusted_proxies;
 pub mod virtual_addresses;
 
 pub use joining::{AgentOptions, MemberOptions, TokenArguments};
@@ -130,6 +131,8 @@ pub struct ServerOptions {
     #[command(flatten)]
     pub virtual_addresses: virtual_addresses::VirtualAddressOptions,
     #[command(flatten)]
+    pub proxies_in_front: trusted_proxies::TrustedProxyOptions,
+    #[command(flatten)]
     pub authentication: authentication::AuthenticationOptions,
     #[command(flatten)]
     pub authorization: security::AuthorizationOptions,
@@ -192,6 +195,11 @@ impl ServerOptions {
             self.disable.push("ingress".to_owned());
         }
         self
+    }
+
+    /// The settings that clients depend on when they move to another server.
+    pub fn address_settings(&self) -> join::protocol::SharedSettings {
+        self.virtual_addresses.settings().into_iter().chain(self.proxies_in_front.settings()).collect()
     }
 
     /// The address on which the API listens.

@@ -74,7 +74,7 @@ impl JoinApi {
             peer_port: options.member.peer_port,
             listens: accepts_servers,
         };
-        let virtual_addresses = options.virtual_addresses.settings();
+        let virtual_addresses = options.address_settings();
         let failover = options.failover_settings();
         Self { keys, members, registry, cluster, virtual_addresses, failover, node_name: context.node_name.clone() }
     }

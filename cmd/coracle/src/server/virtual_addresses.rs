@@ -105,10 +105,10 @@ async fn follow_fitness(
     }
 }
 
-/// Warns if another server has other addresses. Older servers do not tell theirs.
+/// Warns if another server has other addresses or trusts other proxies. Older servers do not tell theirs.
 pub fn compare(options: &ServerOptions, others: Option<&SharedSettings>) {
     let Some(others) = others else { return };
-    for difference in differences(others, &options.virtual_addresses.settings()) {
-        tracing::warn!("{difference}; set the same on all servers, or clients lose the addresses when they move");
+    for difference in differences(others, &options.address_settings()) {
+        tracing::warn!("{difference}; set the same on all servers, or clients fail when they move to another server");
     }
 }

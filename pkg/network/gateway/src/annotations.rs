@@ -1,55 +1,31 @@
 //! The annotations of an Ingress: those of ingress-nginx that the gateway applies, and what happens with all others.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderName, HeaderValue, Method};
+use http::{HeaderName, Method, StatusCode};
 use ipnet::IpNet;
 
 use crate::backend::Protocol;
-use crate::external_auth::{AuthSettings, Template};
+use crate::external_auth::AuthSettings;
 use crate::guard::Ranges;
+use crate::notices::Notice;
+use crate::protections::{asks_for_protection, is_of_controller, may_protect};
+use crate::ranges::parse_range;
+use crate::rewrites::{RewriteTarget, Rewrites};
 use crate::rule::Limits;
+use crate::variables::Template;
 
 pub const NGINX: &str = "nginx.ingress.kubernetes.io/";
 const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
-/// The ends of the domains under which ingress controllers have their annotations.
-const CONTROLLERS: [&str; 9] = [
-    "ingress.kubernetes.io",
-    "nginx.org",
-    "nginx.com",
-    "haproxy.org",
-    "haproxy.com",
-    "haproxy-ingress.github.io",
-    "konghq.com",
-    "projectcontour.io",
-    "ingress.pomerium.io",
-];
-/// An annotation with one of these in its name may restrict access. Snippets and middlewares can do anything.
-const PROTECTING: &str = "auth allow whitelist deny blacklist cidrs source-range snippet middlewares plugins polic jwt \
-                          security waf tls.options proxy-ssl-verify proxy-ssl-secret ssl-redirect entrypoints";
-/// These only look as if they did.
-const HARMLESS: [&str; 5] = ["auth-cache", "auth-keepalive", "auth-always-set-cookie", "global-auth", "cors-"];
-
-/// Something that the owner of an Ingress should know.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Notice {
-    /// All routes of the Ingress answer 503.
-    Closed(String),
-    /// One path does.
-    PathClosed(String),
-    Ignored(String),
-    NotServed(String),
-}
 
 #[derive(Debug)]
 pub struct PasswordSource {
     pub secret: String,
     /// Whether the Secret has a key for each user, instead of a file under `auth`.
     pub is_map: bool,
-    pub challenge: HeaderValue,
+    pub realm: Option<Template>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -71,28 +47,23 @@ pub struct Settings {
     pub passwords: Option<PasswordSource>,
     pub external: Option<Arc<AuthSettings>>,
     pub https: HttpsUse,
-    pub uses_patterns: bool,
-    pub rewrite_target: Option<String>,
-    pub backend_host: Option<HeaderValue>,
-    pub forwarded_prefix: Option<HeaderValue>,
+    pub uses_regex: bool,
+    pub rewrites: Rewrites,
     pub protocol: Option<Protocol>,
     pub limits: Limits,
 }
 
 impl Settings {
     pub fn read(annotations: &BTreeMap<String, String>) -> Self {
-        let is_relevant = |key: &str| {
-            let domain = key.split_once('/').map_or("", |(domain, _)| domain);
-            key == "kubernetes.io/ingress.allow-http" || CONTROLLERS.iter().any(|end| domain.ends_with(end))
-        };
-        let left = annotations.iter().filter(|(key, _)| is_relevant(key));
+        let left = annotations.iter().filter(|(key, _)| is_of_controller(key));
         let left: BTreeMap<_, _> = left.map(|(key, value)| (key.as_str(), value.trim())).collect();
         if left.is_empty() {
             return Self::default();
         }
         let mut reader = Reader { left, notices: Vec::new() };
-        let rewrite_target =
-            reader.nginx("rewrite-target", |text| text.starts_with(['/', '$']).then(|| text.to_owned()));
+        if has_client_certificates_off(annotations) {
+            reader.left.retain(|key, _| !key.strip_prefix(NGINX).is_some_and(|name| name.starts_with("auth-tls-")));
+        }
         let seconds = |text: &str| {
             text.trim_end_matches('s').parse().ok().filter(|s| *s > 0).map(|s: u32| Duration::from_secs(s.into()))
         };
@@ -103,11 +74,8 @@ impl Settings {
             passwords: reader.passwords(),
             external: reader.external().map(Arc::new),
             https: reader.https(),
-            uses_patterns: reader.nginx("use-regex", flag) == Some(true) || rewrite_target.is_some(),
-            rewrite_target,
-            backend_host: reader.nginx("upstream-vhost", |text| text.parse().ok().filter(|_| !text.contains('$'))),
-            forwarded_prefix: reader
-                .nginx("x-forwarded-prefix", |text| text.parse().ok().filter(|_| !text.contains('$'))),
+            uses_regex: reader.nginx("use-regex", flag) == Some(true),
+            rewrites: reader.rewrites(),
             protocol: reader.nginx("backend-protocol", protocol),
             limits: Limits {
                 body_size: reader.nginx("proxy-body-size", size).filter(|size| *size > 0),
@@ -118,6 +86,20 @@ impl Settings {
         };
         Self { notices: reader.finish(), ..settings }
     }
+
+    /// The annotation with which an Ingress protects all paths of its hosts, including those of other Ingresses.
+    pub fn find_protection_of_host(annotations: &BTreeMap<String, String>) -> Option<&str> {
+        let covers_host = |key: &str| match key.strip_prefix(NGINX) {
+            Some("auth-tls-secret") => !has_client_certificates_off(annotations),
+            name => name == Some("server-snippet"),
+        };
+        let found = annotations.iter().find(|(key, value)| covers_host(key) && asks_for_protection(key, value.trim()));
+        found.map(|(key, _)| key.as_str())
+    }
+}
+
+fn has_client_certificates_off(annotations: &BTreeMap<String, String>) -> bool {
+    annotations.get(&format!("{NGINX}auth-tls-verify-client")).is_some_and(|value| value == "off")
 }
 
 struct Reader<'a> {
@@ -131,7 +113,7 @@ impl Reader<'_> {
         let text = self.left.remove(key).filter(|text| !text.is_empty())?;
         let parsed = parse(text);
         if parsed.is_none() {
-            self.report(key, format!("the annotation {key} has a value that the gateway cannot apply"));
+            self.report(may_protect(key), format!("the annotation {key} has a value that the gateway cannot apply"));
         }
         parsed
     }
@@ -140,22 +122,53 @@ impl Reader<'_> {
         self.take(&format!("{NGINX}{name}"), parse)
     }
 
-    fn report(&mut self, key: &str, problem: String) {
-        let name = key.split_once('/').map_or(key, |(_, name)| name);
-        let protects = PROTECTING.split(' ').any(|word| name.contains(word));
-        let is_harmless = HARMLESS.iter().any(|word| name.contains(word));
-        self.notices.push(if protects && !is_harmless { Notice::Closed(problem) } else { Notice::Ignored(problem) });
+    fn text(&mut self, name: &str) -> Option<String> {
+        self.nginx(name, |text| Some(text.to_owned()))
+    }
+
+    /// Reads a text with variables. If that fails, `closes` tells whether the route must not work without it.
+    fn template(&mut self, name: &str, closes: bool) -> Option<Template> {
+        let text = self.text(name)?;
+        self.parse_template(name, &text, closes)
+    }
+
+    fn parse_template(&mut self, name: &str, text: &str, closes: bool) -> Option<Template> {
+        let report = |error| self.report(closes, format!("the annotation {NGINX}{name} cannot be applied: {error}"));
+        Template::new(text).map_err(report).ok()
+    }
+
+    fn report(&mut self, closes: bool, problem: String) {
+        self.notices.push(if closes { Notice::Closed(problem) } else { Notice::Ignored(problem) });
     }
 
     fn finish(mut self) -> Vec<Notice> {
         for (key, value) in std::mem::take(&mut self.left) {
-            let problem = format!("the gateway does not implement the annotation {key}");
-            match value {
-                "" | "false" | "off" | "none" if !key.contains("allow") => self.notices.push(Notice::Ignored(problem)),
-                _ => self.report(key, problem),
-            }
+            self.report(
+                asks_for_protection(key, value),
+                format!("the gateway does not implement the annotation {key}"),
+            );
         }
         self.notices
+    }
+
+    /// Without its target or redirect, a route would expose paths of the backend that nobody could reach before.
+    fn rewrites(&mut self) -> Rewrites {
+        let target = self.text("rewrite-target").and_then(|text| {
+            Some(RewriteTarget { template: self.parse_template("rewrite-target", &text, true)?, text })
+        });
+        let temporal = self.redirect("temporal-redirect", StatusCode::FOUND);
+        Rewrites {
+            target,
+            host: self.template("upstream-vhost", false),
+            forwarded_prefix: self.template("x-forwarded-prefix", false),
+            redirect: temporal.or(self.redirect("permanent-redirect", StatusCode::MOVED_PERMANENTLY)),
+        }
+    }
+
+    fn redirect(&mut self, name: &str, usual: StatusCode) -> Option<(StatusCode, Template)> {
+        let location = self.template(name, true)?;
+        let status = self.nginx(&format!("{name}-code"), |text| text.parse().ok().filter(StatusCode::is_redirection));
+        Some((status.unwrap_or(usual), location))
     }
 
     fn ranges(&mut self) -> Ranges {
@@ -166,30 +179,36 @@ impl Reader<'_> {
     /// Without `auth-type`, the other annotations stay unread, and so close the route.
     fn passwords(&mut self) -> Option<PasswordSource> {
         self.nginx("auth-type", |text| (text == "basic").then_some(()))?;
-        let secret = self.nginx("auth-secret", |text| Some(text.to_owned())).unwrap_or_default();
+        let secret = self.text("auth-secret").unwrap_or_default();
         let is_map =
             self.nginx("auth-secret-type", |text| matches!(text, "auth-map" | "auth-file").then(|| text == "auth-map"));
-        let challenge =
-            |realm: &str| HeaderValue::try_from(format!("Basic realm=\"{}\"", realm.replace(['"', '\\'], ""))).ok();
-        let challenge = self.nginx("auth-realm", challenge).or_else(|| challenge(""))?;
-        Some(PasswordSource { secret, is_map: is_map == Some(true), challenge })
+        Some(PasswordSource { secret, is_map: is_map == Some(true), realm: self.template("auth-realm", false) })
     }
 
     fn external(&mut self) -> Option<AuthSettings> {
-        let url = self.nginx("auth-url", Template::new)?;
-        let parameter = self.nginx("auth-signin-redirect-param", |text| Some(text.to_owned()));
+        let url_text = self.text("auth-url")?;
+        let url = self.parse_template("auth-url", &url_text, true)?;
+        let parameter = self.text("auth-signin-redirect-param");
         let parameter = parameter.as_deref().unwrap_or("rd");
-        let sign_in = self.nginx("auth-signin", |text| {
-            if [format!("?{parameter}="), format!("&{parameter}=")].iter().any(|given| text.contains(given)) {
-                return Template::new(text);
+        let sign_in = self.text("auth-signin").and_then(|mut text| {
+            if ![format!("?{parameter}="), format!("&{parameter}=")].iter().any(|given| text.contains(given)) {
+                let mark = if text.contains('?') { '&' } else { '?' };
+                text = format!("{text}{mark}{parameter}=$scheme://$http_host$escaped_request_uri");
             }
-            let mark = if text.contains('?') { '&' } else { '?' };
-            Template::new(&format!("{text}{mark}{parameter}=$scheme://$http_host$escaped_request_uri"))
+            self.parse_template("auth-signin", &text, true)
         });
         let name = |text: &str| text.parse::<HeaderName>().ok().filter(|name| !crate::headers::is_framing(name));
         let passed_headers = self.nginx("auth-response-headers", |text| list(text).map(name).collect());
         let method = self.nginx("auth-method", |text| text.parse().ok()).unwrap_or(Method::GET);
-        Some(AuthSettings { url, method, sign_in, passed_headers: passed_headers.unwrap_or_default() })
+        Some(AuthSettings {
+            url,
+            url_text,
+            method,
+            sign_in,
+            request_redirect: self.template("auth-request-redirect", true),
+            always_sets_cookies: self.nginx("auth-always-set-cookie", flag) == Some(true),
+            passed_headers: passed_headers.unwrap_or_default(),
+        })
     }
 
     fn https(&mut self) -> HttpsUse {
@@ -218,12 +237,17 @@ pub fn is_canary(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get("nginx.ingress.kubernetes.io/canary").and_then(|text| flag(text.trim())) == Some(true)
 }
 
+/// The spellings of Go's `strconv.ParseBool`.
 fn flag(text: &str) -> Option<bool> {
-    text.to_ascii_lowercase().parse().ok()
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Some(true),
+        "false" | "f" | "0" => Some(false),
+        _ => None,
+    }
 }
 
 fn ranges(text: &str) -> Option<Vec<IpNet>> {
-    list(text).map(|range| range.parse().ok().or_else(|| range.parse::<IpAddr>().ok().map(IpNet::from))).collect()
+    list(text).map(parse_range).collect()
 }
 
 fn protocol(text: &str) -> Option<Protocol> {
@@ -253,7 +277,17 @@ mod tests {
             "closed nginx.ingress.kubernetes.io/whitelist-source-range 192.0.2.0/24,nonsense",
             "closed nginx.ingress.kubernetes.io/auth-type digest",
             "closed nginx.ingress.kubernetes.io/auth-secret passwords",
-            "closed nginx.ingress.kubernetes.io/auth-url http://auth.example/$cookie_session",
+            "closed nginx.ingress.kubernetes.io/auth-url http://auth.example/$ssl_client_s_dn",
+            "closed nginx.ingress.kubernetes.io/rewrite-target /$geoip_city",
+            "closed nginx.ingress.kubernetes.io/enable-global-auth true",
+            "closed nginx.ingress.kubernetes.io/enable-owasp-core-rules true",
+            "closed haproxy.router.openshift.io/ip_whitelist 192.0.2.1",
+            "ignored nginx.ingress.kubernetes.io/enable-global-auth False",
+            "ignored nginx.ingress.kubernetes.io/limit-whitelist 192.0.2.0/24",
+            "ignored nginx.ingress.kubernetes.io/limit-allowlist 192.0.2.0/24",
+            "ignored nginx.ingress.kubernetes.io/auth-realm Home",
+            "ignored nginx.ingress.kubernetes.io/upstream-vhost $proxy_host",
+            "silent nginx.ingress.kubernetes.io/use-regex 1",
             "closed nginx.ingress.kubernetes.io/auth-tls-secret default/ca",
             "closed nginx.ingress.kubernetes.io/configuration-snippet deny all;",
             "closed nginx.ingress.kubernetes.io/proxy-ssl-verify on",

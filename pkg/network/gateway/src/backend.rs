@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use client::ObjectKey;
-use component_helpers::services::{EndpointSlice, Service};
+use component_helpers::services::EndpointSlice;
 use reachability::{Quality, Unreachable};
 
 use crate::dialer::is_of_machine;
-use crate::types::PortReference;
+use crate::types::{PortReference, Service};
 
 /// The protocol that a Service's port expects.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -145,11 +145,25 @@ pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<End
             }
         }
     }
-    let protocol = wanted.protocol.unwrap_or(protocol_of(&service_port.app_protocol));
+    let protocol = wanted.protocol.unwrap_or(protocol_of(service, &service_port.app_protocol));
     Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }), nodes, name: None }
 }
 
-fn protocol_of(app_protocol: &str) -> Protocol {
+/// The protocol that an annotation of a Service asks for.
+pub fn annotated_protocol(key: &str, value: &str) -> Option<Protocol> {
+    match (key == "traefik.ingress.kubernetes.io/service.serversscheme").then_some(value)? {
+        "http" => Some(Protocol::Http1),
+        "https" => Some(Protocol::Https),
+        "h2c" => Some(Protocol::Http2),
+        _ => None,
+    }
+}
+
+fn protocol_of(service: &Service, app_protocol: &str) -> Protocol {
+    if let Some(protocol) = service.metadata.annotations.iter().find_map(|(key, value)| annotated_protocol(key, value))
+    {
+        return protocol;
+    }
     match app_protocol {
         "kubernetes.io/h2c" => Protocol::Http2,
         "https" | "HTTPS" | "kubernetes.io/wss" => Protocol::Https,
@@ -161,7 +175,7 @@ fn protocol_of(app_protocol: &str) -> Protocol {
 pub fn external_endpoints(wanted: &BackendPort, service: &Service) -> Endpoints {
     let listed = wanted.port.find(service);
     let port = Some(listed.map_or(wanted.port.number, |port| port.port)).filter(|port| *port != 0);
-    let protocol = wanted.protocol.unwrap_or(protocol_of(listed.map_or("", |port| &port.app_protocol)));
+    let protocol = wanted.protocol.unwrap_or(protocol_of(service, listed.map_or("", |port| &port.app_protocol)));
     Endpoints { protocol, name: port.map(|port| (service.spec.external_name.clone(), port)), ..Endpoints::default() }
 }
 

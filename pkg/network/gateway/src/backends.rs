@@ -60,6 +60,10 @@ impl Backends {
         self.current.get(service).into_iter().flatten().map(|(port, known)| (port, &known.backend))
     }
 
+    pub fn services(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.current.keys()
+    }
+
     pub fn len(&self) -> usize {
         self.current.len()
     }

@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use client::ObjectKey;
+use pki::inspect::{CertificateFacts, certificate_facts};
 use pki::{Authority, Sans};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
@@ -12,7 +14,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::hosts::{ByHost, preferred};
+use crate::hosts::{ByHost, covers, preferred};
 use crate::types::Secret;
 
 /// The certificates of a port.
@@ -33,7 +35,7 @@ impl Default for ServerNames {
 }
 
 impl ServerNames {
-    /// The certificates of Ingresses' hosts. The first usable Secret of a host counts.
+    /// The certificates of Ingresses' hosts. The first Secret without a fault counts, or else the first that can be read.
     pub fn of_ingresses(
         hosts: &[(String, ObjectKey)],
         fallback: Arc<CertifiedKey>,
@@ -41,10 +43,13 @@ impl ServerNames {
         find: impl Fn(&ObjectKey) -> Option<Arc<Secret>>,
     ) -> Self {
         let mut names = Self { fallback: Some(fallback), ..Self::default() };
-        for (host, secret) in hosts {
-            if let Ok(certificate) = secrets.get(secret, find(secret).as_deref()) {
-                names.ingresses.entry(host, || certificate);
-            }
+        let mut readable: Vec<_> = hosts
+            .iter()
+            .filter_map(|(host, secret)| Some((host, secret, secrets.get(secret, find(secret).as_deref()).ok()?)))
+            .collect();
+        readable.sort_by_cached_key(|(host, secret, _)| secrets.find_fault(secret, host).is_some());
+        for (host, _, certificate) in readable {
+            names.ingresses.entry(host, || certificate);
         }
         names
     }
@@ -91,7 +96,7 @@ pub fn self_signed() -> Result<Arc<CertifiedKey>, pki::Error> {
 /// A Secret's certificate, or why there is none, and the version that it was read from.
 struct Parsed {
     version: String,
-    certificate: Result<Arc<CertifiedKey>, String>,
+    certificate: Result<(Arc<CertifiedKey>, CertificateFacts), Unusable>,
 }
 
 /// The certificates in Secrets, each parsed once per version.
@@ -99,12 +104,15 @@ struct Parsed {
 pub struct SecretCache {
     current: HashMap<ObjectKey, Parsed>,
     previous: HashMap<ObjectKey, Parsed>,
+    /// The start of the round, in Unix seconds.
+    now: i64,
 }
 
 impl SecretCache {
     /// Begins a new round: what it does not ask for is forgotten at the end of it.
     pub fn begin(&mut self) {
         self.previous = std::mem::take(&mut self.current);
+        self.now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
     }
 
     pub fn get(&mut self, key: &ObjectKey, secret: Option<&Secret>) -> Result<Arc<CertifiedKey>, String> {
@@ -113,27 +121,63 @@ impl SecretCache {
             let version = secret.map(|secret| secret.metadata.resource_version.clone()).unwrap_or_default();
             match previous.remove(key) {
                 Some(known) if known.version == version => known,
-                _ => Parsed { version, certificate: read(key, secret) },
+                _ => {
+                    let warn = |error: &Unusable| tracing::warn!(secret = %key, %error, "no certificate for some hosts of the gateway");
+                    Parsed { version, certificate: parse(secret).inspect_err(warn) }
+                }
             }
         });
-        entry.certificate.clone()
+        entry.certificate.as_ref().map(|(certificate, _)| certificate.clone()).map_err(ToString::to_string)
+    }
+
+    /// Says why clients of `host` will not accept a Secret that this round has asked for.
+    pub fn find_fault(&self, key: &ObjectKey, host: &str) -> Option<String> {
+        let fault = match &self.current.get(key)?.certificate {
+            Err(unusable) => unusable.to_string(),
+            Ok((_, facts)) if facts.not_after <= self.now => "its certificate has expired".to_owned(),
+            Ok((_, facts)) if facts.not_before > self.now => "its certificate is not valid yet".to_owned(),
+            Ok((_, facts)) if host.is_empty() || facts.dns_names.iter().any(|name| covers(name, host)) => return None,
+            Ok((_, facts)) => format!("{host} is not among the DNS names of its certificate, {:?}", facts.dns_names),
+        };
+        Some(format!("{key}: {fault}"))
+    }
+
+    /// Waits until a certificate becomes valid or expires.
+    pub async fn validity_changed(&self) {
+        let readable = self.current.values().filter_map(|parsed| parsed.certificate.as_ref().ok());
+        let times = readable.flat_map(|(_, facts)| [facts.not_before, facts.not_after]);
+        match times.filter(|time| *time > self.now).min() {
+            Some(next) => {
+                component_base::clock::sleep_until(UNIX_EPOCH + Duration::from_secs(next.unsigned_abs())).await
+            }
+            None => std::future::pending().await,
+        }
     }
 }
 
-fn read(key: &ObjectKey, secret: Option<&Secret>) -> Result<Arc<CertifiedKey>, String> {
-    let parsed = match secret {
-        Some(secret) => parse(secret).map_err(|error| error.to_string()),
-        None => Err("it does not exist".to_owned()),
-    };
-    if let Err(error) = &parsed {
-        tracing::warn!(secret = %key, error, "no certificate for some hosts of the gateway");
-    }
-    parsed.map(Arc::new)
+#[derive(Debug, thiserror::Error)]
+enum Unusable {
+    #[error("it does not exist, or has no tls.crt")]
+    Missing,
+    #[error("tls.crt is no certificate in PEM form")]
+    Certificate,
+    #[error("tls.key is no unencrypted private key in PEM form")]
+    Key,
+    #[error("the type of tls.key is not supported; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519")]
+    KeyType,
+    #[error("tls.key does not belong to the first certificate in tls.crt")]
+    OtherKey,
 }
 
-fn parse(secret: &Secret) -> Result<CertifiedKey, pki::Error> {
-    let chain = pki::tls::certs_from_pem(&secret.data.certificate.0)?;
-    let key = PrivateKeyDer::from_pem_slice(&secret.data.key.0)
-        .map_err(|error| pki::Error::Certificate(format!("tls.key: {error}")))?;
-    Ok(CertifiedKey::from_der(chain, key, &pki::tls::provider())?)
+/// Compares the keys itself, because rustls cannot read a certificate of X.509 version 1.
+fn parse(secret: Option<&Secret>) -> Result<(Arc<CertifiedKey>, CertificateFacts), Unusable> {
+    let data = &secret.filter(|secret| !secret.data.certificate.0.is_empty()).ok_or(Unusable::Missing)?.data;
+    let chain = pki::tls::certs_from_pem(&data.certificate.0).map_err(|_| Unusable::Certificate)?;
+    let facts = chain.first().and_then(|leaf| certificate_facts(leaf)).ok_or(Unusable::Certificate)?;
+    let key = PrivateKeyDer::from_pem_slice(&data.key.0).map_err(|_| Unusable::Key)?;
+    let key = pki::tls::provider().key_provider.load_private_key(key).map_err(|_| Unusable::KeyType)?;
+    if key.public_key().is_some_and(|public| *public != *facts.public_key) {
+        return Err(Unusable::OtherKey);
+    }
+    Ok((Arc::new(CertifiedKey::new(chain, key)), facts))
 }

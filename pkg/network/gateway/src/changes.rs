@@ -14,6 +14,8 @@ pub struct Changes {
     pub routes: bool,
     /// Ports or addresses of Services, which only Gateways depend on.
     pub service_ports: bool,
+    /// The Services that have come or gone, or have other ports or annotations.
+    pub redefined: HashSet<ObjectKey>,
     pub services: HashSet<ObjectKey>,
 }
 

@@ -1,12 +1,18 @@
 //! From Ingresses to routes and to the certificates of their hosts.
 
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use client::ObjectKey;
 
 use crate::annotations::is_canary;
-use crate::table::{PathMatch, Pattern, RoutingTable};
+use crate::locations::{Location, Locations, PathType};
+use crate::notices::Notice;
+use crate::table::{PathMatch, RoutingTable};
 use crate::types::{Ingress, IngressBackend, IngressPath, IngressTls, ServiceBackend};
+
+/// The paths of cert-manager's solver. An authority asks there over HTTP and without a password.
+const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
 
 /// Puts the oldest first: its routes and certificates count if others claim the same host and path. Canaries
 /// come last: the gateway does not split requests for them, so the main Ingress must keep its paths.
@@ -33,41 +39,97 @@ pub struct Claim<'a> {
     pub service: &'a ServiceBackend,
 }
 
-/// Returns the routes of `ingresses`. `route` creates one, and says if its path is a regular expression.
-pub fn compile_routes<R>(
+impl Claim<'_> {
+    pub fn is_challenge(&self) -> bool {
+        self.path.is_some_and(|path| path.path.starts_with(ACME_CHALLENGE))
+    }
+
+    /// The path without the effects of annotations. That of a default backend is empty.
+    pub fn location(&self) -> Location {
+        let Some(IngressPath { path, path_type, .. }) = self.path else { return Location::default() };
+        let path_type = match path_type.as_str() {
+            "Exact" => PathType::Exact,
+            "Prefix" => PathType::Prefix,
+            _ => PathType::ImplementationSpecific,
+        };
+        Location { text: if path.is_empty() { "/" } else { path }.to_owned(), path_type, ..Location::default() }
+    }
+}
+
+/// The notices about protected paths whose requests an open path gets.
+type Shadowed<'a> = Vec<(&'a Ingress, Notice)>;
+
+/// Returns the routes of `ingresses`. `route` creates one, and says which requests it matches.
+pub fn compile_routes<R: Clone>(
     ingresses: &[Arc<Ingress>],
-    mut route: impl FnMut(&Claim<'_>) -> (R, Option<Pattern>),
-) -> RoutingTable<R> {
+    mut route: impl FnMut(&Claim<'_>) -> (R, Location),
+) -> (RoutingTable<R>, Shadowed<'_>) {
     let mut table = RoutingTable::of_ingresses();
     // A backend that is no Service has no endpoints here.
     let mut find = |ingress: &Ingress, host: &str, path: Option<&IngressPath>, wanted: &IngressBackend| {
         route(&Claim { ingress, host, path, service: wanted.service.as_ref().unwrap_or(&ServiceBackend::default()) })
     };
-    for ingress in ingresses {
-        for rule in &ingress.spec.rules {
-            for path in &rule.http.paths {
-                let matched = match path.path_type.as_str() {
-                    "Exact" => PathMatch::Exact(&path.path),
-                    _ => PathMatch::Prefix(&path.path),
-                };
-                match find(ingress, &rule.host, Some(path), &path.backend) {
-                    (route, Some(pattern)) => table.add_pattern(&rule.host, pattern, route),
-                    (route, None) => _ = table.entry(&rule.host, matched).or_insert(route),
-                }
-            }
-            if let Some(default) = ingress.spec.default_backend.as_ref().filter(|_| !rule.host.is_empty()) {
-                table.add_default(&rule.host, find(ingress, &rule.host, None, default).0);
+    let mut hosts = BTreeMap::<&str, Vec<_>>::new();
+    let mut with_default = HashSet::new();
+    for (ingress, rule) in ingresses.iter().flat_map(|i| i.spec.rules.iter().map(move |rule| (&**i, rule))) {
+        let paths = hosts.entry(&rule.host).or_default();
+        for path in &rule.http.paths {
+            let (route, location) = find(ingress, &rule.host, Some(path), &path.backend);
+            paths.push((ingress, location, route));
+        }
+        if let Some(default) = &ingress.spec.default_backend
+            && !rule.host.is_empty()
+            && with_default.insert(&rule.host)
+        {
+            match find(ingress, &rule.host, None, default) {
+                // As the last path of its host, it comes before the open paths of less precise hosts.
+                (route, location) if location.is_protected => paths.push((ingress, location, route)),
+                (route, _) => table.add_default(&rule.host, route),
             }
         }
     }
     // Other hosts belong to an Ingress without rules, if there is one.
     let (with_rules, without): (Vec<_>, Vec<_>) = ingresses.iter().partition(|i| !i.spec.rules.is_empty());
     for ingress in without.into_iter().chain(with_rules) {
-        if let Some(default) = &ingress.spec.default_backend {
+        let Some(default) = &ingress.spec.default_backend else { continue };
+        // Otherwise any other name would lead around the protection that another Ingress gives to a path of the host.
+        let named = ingress.spec.rules.iter().filter(|rule| !rule.host.is_empty());
+        let mut neighbours = named.filter_map(|rule| hosts.get(rule.host.as_str())).flatten();
+        if !neighbours.any(|(owner, location, _)| location.is_protected && !std::ptr::eq(*owner, &**ingress)) {
             table.add_default("", find(ingress, "", None, default).0);
         }
     }
-    table
+    let shadowed = hosts.into_iter().flat_map(|(host, paths)| add_host(&mut table, host, paths)).collect();
+    (table, shadowed)
+}
+
+fn add_host<'a, R: Clone>(
+    table: &mut RoutingTable<R>,
+    host: &str,
+    mut paths: Vec<(&'a Ingress, Location, R)>,
+) -> Shadowed<'a> {
+    if paths.iter().all(|(_, location, _)| location.is_simple()) {
+        for (_, location, route) in paths {
+            let matched = if location.path_type == PathType::Exact { PathMatch::Exact } else { PathMatch::Prefix };
+            table.entry(host, matched(&location.text)).or_insert(route);
+        }
+        return Vec::new();
+    }
+    // In ingress-nginx, a canary has the protection of its main Ingress, and no paths of its own.
+    if paths.iter().any(|(ingress, location, _)| location.is_protected && !is_canary(&ingress.metadata.annotations)) {
+        paths.retain(|(ingress, ..)| !is_canary(&ingress.metadata.annotations));
+    }
+    let locations =
+        Locations::new(paths.iter().map(|(_, location, route)| (location.clone(), route.clone())).collect());
+    let protected = paths.iter().filter(|(_, location, _)| location.is_protected && !location.text.is_empty());
+    let shadowed = protected.filter_map(|(ingress, location, _)| {
+        let rival = &locations.find_rival(location)?.text;
+        let text = format!("the path {rival:?} of another Ingress gets the requests for {host}{}", location.text);
+        Some((*ingress, Notice::Shadowed(text)))
+    });
+    let shadowed = shadowed.collect();
+    table.set_locations(host, locations);
+    shadowed
 }
 
 /// Returns the hosts with a certificate and the Secrets that contain them. An empty host means all others.
@@ -115,8 +177,9 @@ mod tests {
     fn compile(mut ingresses: Vec<Arc<Ingress>>) -> RoutingTable<String> {
         sort_by_age(&mut ingresses);
         compile_routes(&ingresses, |claim| {
-            (format!("{}/{}", claim.ingress.metadata.namespace, claim.service.name), None)
+            (format!("{}/{}", claim.ingress.metadata.namespace, claim.service.name), claim.location())
         })
+        .0
     }
 
     /// Checks the service for each host and path; an empty one means that nothing matches.

@@ -24,9 +24,14 @@ const SECONDS: u32 = 60;
 /// The time for another gateway to accept a connection.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
-pub async fn begin(config: &Config, sites: &[Site]) {
-    let (v4, v6) = tokio::join!(find_other(config, sites, Family::V4), find_other(config, sites, Family::V6));
-    let others: Vec<_> = v4.into_iter().chain(v6).collect();
+/// Another server sees this one's address instead of the client's. So if the gateway `needs_addresses` to decide whom it
+/// admits or trusts, connections wait.
+pub async fn begin(config: &Config, sites: &[Site], needs_addresses: bool) {
+    let mut others = Vec::new();
+    if !needs_addresses {
+        let (v4, v6) = tokio::join!(find_other(config, sites, Family::V4), find_other(config, sites, Family::V6));
+        others.extend(v4.into_iter().chain(v6));
+    }
     match nft::apply(&script(config.address, sites, &others)).await {
         Ok(()) if others.is_empty() => tracing::info!("new connections to the gateway wait for its next start"),
         Ok(()) => tracing::info!(to = ?others, "new connections to the gateway go to another server"),

@@ -3,17 +3,14 @@
 use std::sync::Arc;
 
 use http::header::{CONTENT_LENGTH, HOST, HeaderName, LOCATION, SET_COOKIE, WWW_AUTHENTICATE};
-use http::request::Parts;
-use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::backend::Backend;
 use crate::body::{RequestBody, ResponseBody};
 use crate::refusal::Refusal;
+use crate::variables::{Template, Variables};
 
 pub const FAILED: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the authentication service did not decide");
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Where the question goes.
 #[derive(Clone, Debug)]
@@ -35,83 +32,45 @@ pub struct ExternalAuth {
 #[derive(Debug)]
 pub struct AuthSettings {
     pub url: Template,
+    pub url_text: String,
     pub method: Method,
+    /// The value of `X-Auth-Request-Redirect`.
+    pub request_redirect: Option<Template>,
+    /// Whether a refusal has the service's cookies too.
+    pub always_sets_cookies: bool,
     /// Where a client goes after a 401.
     pub sign_in: Option<Template>,
     /// Headers of the decision that the backend gets.
     pub passed_headers: Vec<HeaderName>,
 }
 
-/// The client's request, for the variables of nginx.
-pub struct Variables<'a> {
-    pub is_tls: bool,
-    /// With the port, if the client named one.
-    pub host: &'a str,
-    pub name: &'a str,
-    pub request: &'a Parts,
-}
-
-impl Variables<'_> {
-    fn get(&self, name: &str) -> Option<String> {
-        let target = self.request.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-        Some(match name {
-            "scheme" | "pass_access_scheme" => if self.is_tls { "https" } else { "http" }.to_owned(),
-            "host" => self.name.to_owned(),
-            "http_host" | "best_http_host" => self.host.to_owned(),
-            "request_uri" => target.to_owned(),
-            "escaped_request_uri" => utf8_percent_encode(target, ESCAPED).to_string(),
-            "request_method" => self.request.method.to_string(),
-            _ => return None,
-        })
-    }
-
-    /// `None` if the text has an unknown variable.
-    fn expand(&self, text: &str) -> Option<String> {
-        let mut pieces = text.split('$');
-        let mut expanded = pieces.next()?.to_owned();
-        for piece in pieces {
-            let end = piece.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(piece.len());
-            expanded.push_str(&self.get(&piece[..end])?);
-            expanded.push_str(&piece[end..]);
-        }
-        Some(expanded)
-    }
-}
-
-/// A URL with variables.
-#[derive(Debug)]
-pub struct Template(String);
-
-impl Template {
-    /// `None` if the text has an unknown variable.
-    pub fn new(text: &str) -> Option<Self> {
-        let request = &Request::new(()).into_parts().0;
-        Variables { is_tls: false, host: "", name: "", request }.expand(text).map(|_| Self(text.to_owned()))
-    }
-
-    /// The scheme and the authority as they are written.
-    pub fn origin(&self) -> Option<(&str, &str)> {
-        let (scheme, rest) = self.0.split_once("://")?;
-        Some((scheme, rest.split(['/', '?']).next()?))
-    }
-}
-
 impl AuthSettings {
+    /// The scheme and the authority of the URL as they are written.
+    pub fn origin(&self) -> Option<(&str, &str)> {
+        let (scheme, rest) = self.url_text.split_once("://")?;
+        let end = ["/", "?", "$request_uri", "$uri"].iter().filter_map(|start| rest.find(start)).min();
+        Some((scheme, &rest[..end.unwrap_or(rest.len())]))
+    }
+
     /// The request to the service: the client's headers without the body.
     pub fn question(&self, variables: &Variables<'_>) -> Option<Request<RequestBody>> {
         let mut question = Request::new(RequestBody::empty());
-        let url: Uri = variables.expand(&self.url.0)?.parse().ok()?;
+        let url: Uri = self.url.url(variables).parse().ok()?;
         let headers = question.headers_mut();
         headers.clone_from(&variables.request.headers);
         headers.remove(CONTENT_LENGTH);
         headers.insert(HOST, url.authority()?.as_str().parse().ok()?);
+        let target = variables.request_uri();
+        let redirect = self.request_redirect.as_ref().map(|url| url.url(variables));
         for (name, value) in [
-            ("x-original-url", "$scheme://$http_host$request_uri"),
-            ("x-original-uri", "$request_uri"),
-            ("x-original-method", "$request_method"),
-            ("x-auth-request-redirect", "$request_uri"),
+            // The service must judge the host that has chosen the route, whatever a proxy has passed on.
+            ("x-forwarded-host", variables.host),
+            ("x-original-url", &format!("{}://{}{target}", variables.origin.scheme(), variables.host)),
+            ("x-original-uri", target),
+            ("x-original-method", variables.request.method.as_str()),
+            ("x-auth-request-redirect", redirect.as_deref().unwrap_or(target)),
         ] {
-            headers.insert(name, HeaderValue::try_from(variables.expand(value)?).ok()?);
+            headers.insert(name, HeaderValue::try_from(value).ok()?);
         }
         (*question.method_mut(), *question.uri_mut()) = (self.method.clone(), url);
         Some(question)
@@ -128,9 +87,13 @@ impl AuthSettings {
         .response(is_grpc);
         copy(decision.headers(), response.headers_mut(), &WWW_AUTHENTICATE);
         let sign_in = self.sign_in.as_ref().filter(|_| response.status() == StatusCode::UNAUTHORIZED);
-        if let Some(Ok(location)) = sign_in.and_then(|url| variables.expand(&url.0)).map(HeaderValue::try_from) {
+        if let Some(Ok(location)) = sign_in.map(|url| url.url(variables)).map(HeaderValue::try_from) {
             *response.status_mut() = StatusCode::FOUND;
             response.headers_mut().insert(LOCATION, location);
+        }
+        // The sign-in needs the state that the service has put into its cookies.
+        if sign_in.is_some() || self.always_sets_cookies {
+            copy(decision.headers(), response.headers_mut(), &SET_COOKIE);
         }
         response
     }

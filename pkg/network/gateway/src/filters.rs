@@ -6,10 +6,10 @@ use http::header::{HOST, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, StatusCode, Uri};
-use regex::bytes::Regex;
 
-use crate::Origin;
 use crate::backend::Backend;
+use crate::origin::Origin;
+use crate::table::host_name;
 
 #[derive(Debug, Default)]
 pub struct Filters {
@@ -60,17 +60,9 @@ impl HeaderChanges {
 pub enum PathChange {
     Whole(String),
     Prefix(String),
-    /// The whole path becomes a text with groups of the regular expression.
-    Pattern(Regex, String),
 }
 
 impl PathChange {
-    /// `target` names groups as nginx does, with one digit: `$1x` is the first group and an x.
-    pub fn pattern(regex: Regex, target: &str) -> Self {
-        let escaped = target.replace('$', "$$");
-        Self::Pattern(regex, (1..=9).fold(escaped, |text, n| text.replace(&format!("$${n}"), &format!("${{{n}}}"))))
-    }
-
     /// Returns the new path with the old query.
     fn apply(&self, uri: &Uri, prefix: usize) -> String {
         let mut target = match self {
@@ -78,13 +70,6 @@ impl PathChange {
             Self::Prefix(start) => {
                 let rest = uri.path().get(prefix..).unwrap_or_default();
                 format!("{}{rest}", start.trim_end_matches('/'))
-            }
-            Self::Pattern(regex, template) => {
-                let mut path = Vec::new();
-                if let Some(groups) = regex.captures(uri.path().as_bytes()) {
-                    groups.expand(template.as_bytes(), &mut path);
-                }
-                String::from_utf8_lossy(&path).into_owned()
             }
         };
         if !target.starts_with('/') {
@@ -111,15 +96,16 @@ pub struct Redirect {
 impl Redirect {
     /// Returns the new location for a request to `host`.
     pub fn location(&self, host: &str, uri: &Uri, prefix: usize, origin: &Origin) -> String {
-        let scheme = self.scheme.as_deref().unwrap_or(if origin.is_tls { "https" } else { "http" });
+        let scheme = self.scheme.as_deref().unwrap_or(origin.scheme());
         let usual = if scheme == "https" { 443 } else { 80 };
-        let port = self.port.unwrap_or(if self.scheme.is_some() { usual } else { origin.site.port });
+        let port = self.port.unwrap_or(if self.scheme.is_some() { usual } else { origin.port });
         let port = if port == usual { String::new() } else { format!(":{port}") };
         let target = match &self.path {
             Some(path) => path.apply(uri, prefix),
             None => uri.path_and_query().map_or("/", PathAndQuery::as_str).to_owned(),
         };
-        format!("{scheme}://{}{port}{target}", self.host.as_deref().unwrap_or(host))
+        let forwarded = origin.forwarded_host.as_ref().and_then(|host| host.to_str().ok()).map(host_name);
+        format!("{scheme}://{}{port}{target}", self.host.as_deref().or(forwarded.as_deref()).unwrap_or(host))
     }
 }
 
@@ -170,8 +156,7 @@ mod tests {
             (80, false, Some("https"), Some(8443), "https://a.example:8443/x?y"),
         ];
         for (listener, is_tls, scheme, port, expected) in cases {
-            let origin =
-                Origin { client: ([127, 0, 0, 1], 1).into(), site: Site::shared(listener), is_tls, server_name: None };
+            let origin = Origin::new([127, 0, 0, 1].into(), Site::shared(listener), is_tls);
             let scheme = scheme.map(str::to_owned);
             let redirect = Redirect { status: StatusCode::FOUND, scheme, host: None, port, path: None };
             assert_eq!(redirect.location("a.example", &"/x?y".parse().unwrap(), 0, &origin), expected);

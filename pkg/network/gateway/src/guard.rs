@@ -1,14 +1,16 @@
 //! The conditions that a request must meet before it reaches a backend.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
 use ipnet::IpNet;
 
 use crate::external_auth::ExternalAuth;
+use crate::origin::Origin;
 use crate::passwords::Passwords;
+use crate::ranges::contains;
 use crate::refusal::Refusal;
+use crate::variables::Template;
 
 /// What a request without TLS gets.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -26,10 +28,22 @@ pub struct Ranges {
     pub denied: Vec<IpNet>,
 }
 
+impl Ranges {
+    pub fn is_empty(&self) -> bool {
+        self.allowed.is_none() && self.denied.is_empty()
+    }
+
+    fn admit(&self, origin: &Origin) -> bool {
+        if origin.is_anonymous {
+            return self.is_empty();
+        }
+        !contains(&self.denied, origin.client) && self.allowed.as_ref().is_none_or(|all| contains(all, origin.client))
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct BasicAuth {
-    /// The value of `WWW-Authenticate`.
-    pub challenge: HeaderValue,
+    pub realm: Option<Template>,
     pub passwords: Arc<Passwords>,
 }
 
@@ -44,14 +58,18 @@ pub struct Guard {
 }
 
 impl Guard {
+    /// Whether some clients are kept out.
+    pub fn protects(&self) -> bool {
+        self.is_closed || !self.ranges.is_empty() || self.basic.is_some() || self.external.is_some()
+    }
+
     /// Checks all that depends only on the connection.
-    pub fn check_client(&self, client: IpAddr, is_tls: bool) -> Result<(), Refusal> {
-        let contains = |ranges: &[IpNet]| ranges.iter().any(|range| range.contains(&client.to_canonical()));
+    pub fn check_client(&self, origin: &Origin) -> Result<(), Refusal> {
         if self.is_closed {
             Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, "this route is closed; the Events of its Ingress say why"))
-        } else if !is_tls && self.plain_http == PlainHttp::Refused {
+        } else if !origin.is_tls && self.plain_http == PlainHttp::Refused {
             Err(Refusal(StatusCode::NOT_FOUND, "this route is served only with HTTPS"))
-        } else if contains(&self.ranges.denied) || !self.ranges.allowed.as_deref().is_none_or(contains) {
+        } else if !self.ranges.admit(origin) {
             Err(Refusal(StatusCode::FORBIDDEN, "your address may not use this route"))
         } else {
             Ok(())

@@ -5,7 +5,7 @@ use http::header::{
 };
 use http::{HeaderMap, Version};
 
-use crate::Origin;
+use crate::origin::Origin;
 
 /// Headers about one connection, besides those that `Connection` names.
 const HOP_BY_HOP: [HeaderName; 7] = [
@@ -17,11 +17,11 @@ const HOP_BY_HOP: [HeaderName; 7] = [
     TRANSFER_ENCODING,
     UPGRADE,
 ];
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+pub const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// Whether a header belongs to a connection or the length of a body, which only the proxy itself knows.
 pub fn is_framing(name: &HeaderName) -> bool {
@@ -45,6 +45,10 @@ pub fn wanted_upgrade(headers: &HeaderMap, version: Version) -> Option<HeaderVal
 }
 
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    // With both, the length is not that of the body (RFC 9112, section 6.3).
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
     let named: Vec<HeaderName> = headers
         .get_all(CONNECTION)
         .iter()
@@ -60,10 +64,6 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
 /// Prepares a request's headers for a backend. Statements of the client about its own origin are replaced.
 pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &Origin) {
     let accepts_trailers = has_token(headers, &TE, "trailers");
-    // With both, the length is not that of the body.
-    if headers.contains_key(TRANSFER_ENCODING) {
-        headers.remove(CONTENT_LENGTH);
-    }
     remove_hop_by_hop(headers);
     headers.remove(http::header::PROXY_AUTHORIZATION);
     // The proxy itself tells the client to continue.
@@ -73,14 +73,14 @@ pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &Ori
     }
     join_cookies(headers);
     remove_claims(headers);
-    let client = origin.client.ip().to_canonical().to_string();
+    let client = origin.client.to_string();
     if let Ok(client) = HeaderValue::from_str(&client) {
         headers.insert(REAL_IP, client.clone());
         headers.insert(FORWARDED_FOR, client);
     }
-    headers.insert(FORWARDED_PORT, origin.site.port.into());
-    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(if origin.is_tls { "https" } else { "http" }));
-    if let Some(host) = host {
+    headers.insert(FORWARDED_PORT, origin.port.into());
+    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(origin.scheme()));
+    if let Some(host) = origin.forwarded_host.as_ref().or(host) {
         headers.insert(FORWARDED_HOST, host.clone());
     }
 }
@@ -145,12 +145,7 @@ mod tests {
             ("x-request-id", "7"),
             ("x-secret", "for the proxy"),
         ]);
-        let origin = Origin {
-            client: "[::ffff:198.51.100.1]:4000".parse().unwrap(),
-            site: Site::shared(443),
-            is_tls: true,
-            server_name: None,
-        };
+        let origin = Origin::new("::ffff:198.51.100.1".parse().unwrap(), Site::shared(443), true);
         rewrite(&mut sent, Some(&HeaderValue::from_static("web.example")), &origin);
         let expected = headers(&[
             ("accept", "text/plain"),

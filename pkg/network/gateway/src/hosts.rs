@@ -52,6 +52,12 @@ impl<T> ByHost<T> {
     }
 }
 
+/// Whether `name` is `host`, or a wildcard for its first label.
+pub fn covers(name: &str, host: &str) -> bool {
+    let parents = name.strip_prefix("*.").zip(host.split_once('.'));
+    name.eq_ignore_ascii_case(host) || parents.is_some_and(|(wanted, (_, parent))| wanted.eq_ignore_ascii_case(parent))
+}
+
 /// Returns the value with the more precise host; with equal ones, the first.
 pub fn preferred<T>(first: Option<(Rank, T)>, second: Option<(Rank, T)>) -> Option<T> {
     match (first, second) {

@@ -4,25 +4,23 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::ObjectKey;
-use http::HeaderName;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::annotations::{HttpsUse, NGINX, Notice, PasswordSource, Settings};
+use crate::annotations::{HttpsUse, NGINX, PasswordSource, Settings};
 use crate::backend::{Backend, BackendPort, Protocol};
 use crate::compile::Claim;
 use crate::external_auth::{AuthSettings, Decider, ExternalAuth};
-use crate::filters::PathChange;
 use crate::guard::{BasicAuth, Guard, PlainHttp};
+use crate::hosts::covers;
+use crate::locations::{Location, PathType, literal_start};
+use crate::notices::Notice;
 use crate::passwords::Passwords;
 use crate::rule::Rule;
-use crate::table::Pattern;
 use crate::types::{Ingress, PortReference, Secret};
+use crate::variables::RouteVariables;
 
-/// The paths of cert-manager's solver. An authority asks there over HTTP and without a password.
-const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
 /// The memory of one regular expression, compiled and for matching.
 const PATTERN_SIZE_MAX: usize = 256 << 10;
-const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// Regular expressions and passwords, which are costly to prepare. Those that a round does not use are forgotten.
 #[derive(Default)]
@@ -44,11 +42,23 @@ impl Prepared {
         self.passwords[1] = std::mem::take(&mut self.passwords[0]);
     }
 
-    /// Like nginx: from the start of the path, in any case.
+    /// Adds the regular expression that a path is, or becomes beside another one.
+    pub fn with_regex(&mut self, location: Location) -> Location {
+        let text = &location.text;
+        let regex = match location.path_type {
+            _ if !location.is_pattern && literal_start(text) == text => None,
+            // ingress-nginx anchors only the first alternative of `/a|/b`.
+            _ if location.is_protected => self.pattern(&format!("^{text}")),
+            PathType::Exact => None,
+            _ => self.pattern(&format!("^(?:{text})")),
+        };
+        Location { regex, ..location }
+    }
+
     fn pattern(&mut self, text: &str) -> Option<Regex> {
         reuse(&mut self.patterns, text.to_owned(), || {
-            let mut builder = RegexBuilder::new(&format!("^(?:{text})"));
-            builder.unicode(false).case_insensitive(true);
+            let mut builder = RegexBuilder::new(text);
+            builder.unicode(false).case_insensitive(true).dot_matches_new_line(true);
             builder.size_limit(PATTERN_SIZE_MAX).dfa_size_limit(PATTERN_SIZE_MAX).build().ok()
         })
     }
@@ -90,47 +100,41 @@ impl IngressRules {
         Self { settings, basic, decider }
     }
 
-    /// Returns the rule of a path, and its regular expression if it is one.
+    /// Returns the rule of a path, and which requests it matches. `closure` is a reason outside of the Ingress to close it.
     pub fn rule(
         &mut self,
         claim: &Claim<'_>,
         backend: Arc<Backend>,
+        closure: Option<String>,
         prepared: &mut Prepared,
-    ) -> (Rule, Option<Pattern>) {
-        let path = claim.path.map_or("", |path| path.path.as_str());
-        let is_challenge = path.starts_with(ACME_CHALLENGE);
-        let (mut rule, mut guard, settings) = (Rule::to(backend), self.guard(claim, is_challenge), &mut self.settings);
-        rule.limits = settings.limits;
-        rule.filters.host.clone_from(&settings.backend_host);
-        rule.filters.request_headers.set.extend(settings.forwarded_prefix.clone().map(|text| (FORWARDED_PREFIX, text)));
-
-        let mut pattern = None;
-        if settings.uses_patterns && !is_challenge && !path.is_empty() {
-            let is_exact = claim.path.is_some_and(|path| path.path_type == "Exact");
-            let regex = prepared.pattern(&if is_exact { regex::escape(path) } else { path.to_owned() });
-            // Like ingress-nginx, a target that equals the path changes nothing.
-            let target = settings.rewrite_target.as_deref().filter(|target| *target != path);
-            rule.filters.path = regex.clone().zip(target).map(|(regex, target)| PathChange::pattern(regex, target));
-            pattern = regex.map(|regex| Pattern { regex, length: path.len() });
-            if pattern.is_none() {
-                // Otherwise its requests would reach a route with less protection.
-                let start = path.split(|c| r"\^$.|?*+()[]{}".contains(c)).next().unwrap_or_default();
-                pattern = prepared.pattern(&regex::escape(start)).map(|regex| Pattern { regex, length: start.len() });
-                guard.is_closed = true;
-                let problem =
-                    format!("the path {path:?} is no regular expression in RE2's syntax, so {start:?} is closed");
-                settings.notices.push(Notice::PathClosed(problem));
-            }
-            pattern = pattern.filter(|_| !is_exact);
+    ) -> (Rule, Location) {
+        let mut guard = self.guard(claim);
+        let settings = &mut self.settings;
+        if let Some(reason) = closure.filter(|_| !guard.is_closed) {
+            guard.is_closed = true;
+            settings.notices.push(Notice::PathClosed(reason));
         }
-        (Rule { guard: Some(guard), ..rule }, pattern)
+        let plain = claim.location();
+        let may_be_pattern = claim.path.is_some() && !claim.is_challenge();
+        let mut rewrites = settings.rewrites.clone();
+        // As in ingress-nginx, a target that equals the path changes nothing.
+        rewrites.target.take_if(|target| !may_be_pattern || target.text == plain.text);
+        rewrites.redirect.take_if(|_| claim.is_challenge());
+        let is_pattern = may_be_pattern && (settings.uses_regex || rewrites.target.is_some());
+        let mut location = prepared.with_regex(Location { is_pattern, is_protected: guard.protects(), ..plain });
+        if is_pattern && location.regex.is_none() && location.path_type != PathType::Exact {
+            guard.is_closed = true;
+            settings.notices.push(close_literal_start(&mut location, prepared));
+        }
+        let variables = route_variables(claim, &location);
+        (Rule { guard: Some(guard), limits: settings.limits, rewrites, variables, ..Rule::to(backend) }, location)
     }
 
-    fn guard(&self, claim: &Claim<'_>, is_challenge: bool) -> Guard {
+    fn guard(&self, claim: &Claim<'_>) -> Guard {
         let settings = &self.settings;
         let is_closed = settings.notices.iter().any(|notice| matches!(notice, Notice::Closed(_)));
         let guard = Guard { is_closed, ranges: settings.ranges.clone(), ..Guard::default() };
-        if is_challenge {
+        if claim.is_challenge() {
             return guard;
         }
         let plain_http = match settings.https {
@@ -145,10 +149,37 @@ impl IngressRules {
     }
 }
 
+/// Lets an invalid pattern match all that it could mean. Otherwise its requests would reach a route with less protection.
+fn close_literal_start(location: &mut Location, prepared: &mut Prepared) -> Notice {
+    let path = &location.text;
+    let start = literal_start(path).to_owned();
+    let problem = format!("the path {path:?} is no regular expression in RE2's syntax, so {start:?} is closed");
+    location.regex = prepared.pattern(&format!("^{start}"));
+    // Only a protection is worth closing the shorter paths of other Ingresses.
+    if !location.is_protected {
+        location.text = start;
+    }
+    Notice::PathClosed(problem)
+}
+
+fn route_variables(claim: &Claim<'_>, location: &Location) -> RouteVariables {
+    RouteVariables {
+        namespace: claim.ingress.metadata.namespace.clone(),
+        ingress_name: claim.ingress.metadata.name.clone(),
+        service_name: claim.service.name.clone(),
+        service_port: claim.service.port.to_string(),
+        location_path: location.text.clone(),
+        regex: location.regex.clone(),
+    }
+}
+
 fn has_tls(claim: &Claim<'_>) -> bool {
-    let parent = claim.host.split_once('.').map(|(_, parent)| parent);
-    let covers = |listed: &String| listed == claim.host || (parent.is_some() && listed.strip_prefix("*.") == parent);
-    claim.ingress.spec.tls.iter().any(|tls| tls.hosts.is_empty() || tls.hosts.iter().any(covers))
+    claim
+        .ingress
+        .spec
+        .tls
+        .iter()
+        .any(|tls| tls.hosts.is_empty() || tls.hosts.iter().any(|name| covers(name, claim.host)))
 }
 
 fn basic_auth(
@@ -165,7 +196,7 @@ fn basic_auth(
     if !passwords.has_usable_hash() {
         return Err(format!("the Secret {name} has no password hash of a supported kind"));
     }
-    Ok(BasicAuth { challenge: source.challenge.clone(), passwords })
+    Ok(BasicAuth { realm: source.realm.clone(), passwords })
 }
 
 /// The machine cannot resolve the names of Services, so their endpoints get the question directly.
@@ -173,7 +204,7 @@ fn find_decider(
     external: &AuthSettings,
     find_backend: impl FnOnce(&ObjectKey, BackendPort) -> Arc<Backend>,
 ) -> Option<Decider> {
-    let (scheme, authority) = external.url.origin()?;
+    let (scheme, authority) = external.origin()?;
     if matches!(authority, "$host" | "$http_host" | "$best_http_host") {
         return Some(Decider::OwnHost);
     }

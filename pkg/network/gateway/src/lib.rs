@@ -10,6 +10,7 @@
 
 mod annotations;
 mod backend;
+mod backend_tls;
 mod backends;
 mod body;
 mod certificates;
@@ -26,28 +27,39 @@ mod guard;
 mod headers;
 mod hosts;
 mod http2_pool;
+mod ingress_routes;
 mod ingress_rules;
 mod listener;
+mod locations;
 mod metrics;
 mod notices;
+mod origin;
 mod passwords;
 mod ports;
+mod protections;
 mod proxy;
+mod proxy_protocol;
+mod ranges;
 mod refusal;
+mod rewrites;
 mod routes;
 mod rule;
 mod site;
+mod sources;
 mod status;
 mod sync;
 mod table;
 mod target;
 #[cfg(test)]
 mod tests;
+mod tolerant;
 mod transport;
+mod trusted_proxies;
 mod types;
+mod variables;
 mod writes;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,8 +73,9 @@ pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
 use crate::ports::Ports;
 use crate::proxy::Proxy;
-use crate::site::Site;
+pub use crate::ranges::parse_range;
 use crate::sync::{IngressPorts, Sync};
+pub use crate::trusted_proxies::TrustedProxies;
 
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
@@ -83,6 +96,7 @@ pub struct Config {
     pub has_pool: bool,
     /// The address of all servers together.
     pub virtual_address: Option<IpAddr>,
+    pub trusted_proxies: TrustedProxies,
     /// Tells which nodes cannot be reached.
     pub peers: Peers,
     /// Whether rules of the kernel take care of new connections between a shutdown and the next start.
@@ -113,7 +127,12 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     let patches = start_writers(&config, &tasks.own);
     let (node, pod_ranges) = (config.node.clone(), config.pod_ranges.clone());
     let identity = dialer::Identity { node, pod_ranges, ..Default::default() };
-    let proxy = Arc::new(Proxy::new(config.peers.clone(), Arc::new(identity), tasks.own.clone()));
+    let proxy = Arc::new(Proxy::new(
+        config.peers.clone(),
+        Arc::new(identity),
+        config.trusted_proxies.clone(),
+        tasks.own.clone(),
+    ));
     let recorder =
         client::Recorder::new(config.informers.client().clone(), "coracle-ingress", &config.node, &tasks.own);
     let ports = Ports::new(config.address, proxy.clone(), tasks.own.clone());
@@ -130,7 +149,8 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     config.has_routes.send_replace(false);
     let sites = sync.open_sites();
     if config.has_detour && !sites.is_empty() {
-        detour::begin(&config, &sites).await;
+        let needs_addresses = sync.has_address_lists || !config.trusted_proxies.is_empty();
+        detour::begin(&config, &sites, needs_addresses).await;
         proxy.send_clients_away();
         tokio::time::sleep(LAST_REQUESTS).await;
     }
@@ -162,15 +182,4 @@ impl Drop for Tasks {
         let own = self.own.clone();
         self.parent.spawn(async move { own.drained(listener::DRAIN_LIMIT).await });
     }
-}
-
-/// Where a request came from.
-#[derive(Clone, Debug)]
-struct Origin {
-    client: SocketAddr,
-    /// Where the client has connected to.
-    site: Site,
-    is_tls: bool,
-    /// The host that the client has named for TLS.
-    server_name: Option<Arc<str>>,
 }

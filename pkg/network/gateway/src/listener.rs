@@ -20,10 +20,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use crate::Origin;
-use crate::connection::{CONNECTION_WINDOW, HEADERS_MAX, STREAM_WINDOW, watch_over};
+use crate::connection::{CONNECTION_WINDOW, HEADER_LINES_MAX, HEADERS_MAX, STREAM_WINDOW, watch_over};
+use crate::origin::Origin;
 use crate::proxy::Proxy;
 use crate::site::{Door, Doors};
+use crate::{proxy_protocol, ranges};
 
 const STREAMS_MAX: u32 = 250;
 /// Connections that wait to be accepted.
@@ -106,7 +107,8 @@ impl Listener {
 
 fn http1() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_LIMIT);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_LIMIT).max_headers(HEADER_LINES_MAX);
+    builder.preserve_header_case(true).allow_multiple_spaces_in_request_line_delimiters(true);
     builder
 }
 
@@ -130,12 +132,23 @@ struct Server {
 }
 
 impl Server {
-    async fn run(&self, stream: TcpStream, client: SocketAddr, activity: &Arc<Activity>) {
+    async fn run(&self, mut stream: TcpStream, client: SocketAddr, activity: &Arc<Activity>) {
         let Some((site, door)) = stream.local_addr().ok().and_then(|local| self.doors.load().find(local)) else {
             return;
         };
         watch_over(&stream);
-        let mut origin = Origin { client, site, is_tls: door.tls.is_some(), server_name: None };
+        let mut origin = Origin::new(client.ip(), site, door.tls.is_some());
+        if ranges::contains(&self.proxy.trusted_proxies.by_protocol, origin.client) {
+            let reading = tokio::time::timeout(HANDSHAKE_LIMIT, proxy_protocol::read(&mut stream, &mut origin));
+            let Some(Ok(outcome)) = door.stop.race(reading).await else { return };
+            if let Err(error) = outcome {
+                // Health checks connect and leave.
+                if error.kind() == ErrorKind::Other && client::should_log("PROXY protocol") {
+                    tracing::warn!(proxy = %origin.client, %error, "refusing a connection from an address in --proxy-protocol-from");
+                }
+                return;
+            }
+        }
         let ended = match &door.tls {
             Some((_, config)) => {
                 let acceptor = TlsAcceptor::from(config.clone());

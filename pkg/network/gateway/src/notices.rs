@@ -1,4 +1,4 @@
-//! Events about Ingresses that do not work as their owners may expect.
+//! Events about Ingresses and their Services that do not work as their owners may expect.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,16 +6,63 @@ use std::time::Duration;
 use client::{EventType, ObjectReference, Recorder};
 use tokio::time::Instant;
 
-use crate::annotations::Notice;
-use crate::types::Ingress;
+use crate::types::{Ingress, Metadata, Service};
 
 /// Events expire after an hour, but a closed route stays closed.
 const REPEAT_AFTER: Duration = Duration::from_mins(30);
 
+/// Something that the owner of an object should know.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Notice {
+    /// All routes of the Ingress answer 503.
+    Closed(String),
+    /// One path does.
+    PathClosed(String),
+    Shadowed(String),
+    Ignored(String),
+    NotServed(String),
+    NoBackend(String),
+    BadCertificate(String),
+}
+
+/// By the UID and the name of the object.
+type ByObject = HashMap<(String, String), (ObjectReference, Vec<Notice>)>;
+
+/// The notices of one update.
+#[derive(Default)]
+pub struct Findings(ByObject);
+
+impl Findings {
+    pub fn add(&mut self, ingress: &Ingress, notices: impl IntoIterator<Item = Notice>) {
+        notices
+            .into_iter()
+            .for_each(|notice| self.insert("networking.k8s.io/v1", "Ingress", &ingress.metadata, notice));
+    }
+
+    pub fn add_for_service(&mut self, service: &Service, notices: impl Iterator<Item = Notice>) {
+        notices.for_each(|notice| self.insert("v1", "Service", &service.metadata, notice));
+    }
+
+    fn insert(&mut self, api_version: &str, kind: &str, metadata: &Metadata, notice: Notice) {
+        let regarding = ObjectReference {
+            api_version: Some(api_version.to_owned()),
+            kind: Some(kind.to_owned()),
+            namespace: Some(metadata.namespace.clone()),
+            name: Some(metadata.name.clone()),
+            uid: Some(metadata.uid.clone()),
+            ..ObjectReference::default()
+        };
+        let (_, notices) =
+            self.0.entry((metadata.uid.clone(), metadata.name.clone())).or_insert((regarding, Vec::new()));
+        if !notices.contains(&notice) {
+            notices.push(notice);
+        }
+    }
+}
+
 pub struct Notices {
     recorder: Recorder,
-    /// By the UID of the Ingress.
-    told: HashMap<String, (ObjectReference, Vec<Notice>)>,
+    told: ByObject,
     repeat_at: Instant,
 }
 
@@ -25,24 +72,14 @@ impl Notices {
     }
 
     /// Replaces all notices, and records the new ones.
-    pub fn set<'a>(&mut self, all: impl Iterator<Item = (&'a Ingress, Vec<Notice>)>) {
-        let before = std::mem::take(&mut self.told);
+    pub fn set(&mut self, findings: Findings) {
+        let before = std::mem::replace(&mut self.told, findings.0);
         if before.is_empty() {
             self.repeat_at = Instant::now() + REPEAT_AFTER;
         }
-        for (ingress, notices) in all.filter(|(_, notices)| !notices.is_empty()) {
-            let metadata = &ingress.metadata;
-            let regarding = ObjectReference {
-                api_version: Some("networking.k8s.io/v1".to_owned()),
-                kind: Some("Ingress".to_owned()),
-                namespace: Some(metadata.namespace.clone()),
-                name: Some(metadata.name.clone()),
-                uid: Some(metadata.uid.clone()),
-                ..ObjectReference::default()
-            };
-            let is_new = |notice: &&Notice| before.get(&metadata.uid).is_none_or(|(_, told)| !told.contains(notice));
-            notices.iter().filter(is_new).for_each(|notice| self.record(&regarding, notice));
-            self.told.insert(metadata.uid.clone(), (regarding, notices));
+        for (object, (regarding, notices)) in &self.told {
+            let is_new = |notice: &&Notice| before.get(object).is_none_or(|(_, told)| !told.contains(notice));
+            notices.iter().filter(is_new).for_each(|notice| self.record(regarding, notice));
         }
     }
 
@@ -62,6 +99,11 @@ impl Notices {
         let (reason, message) = match notice {
             Notice::Closed(why) => ("RouteClosed", format!("All routes of this Ingress answer 503: {why}")),
             Notice::PathClosed(why) => ("RouteClosed", format!("A route of this Ingress answers 503: {why}")),
+            Notice::Shadowed(why) => ("PathShadowed", format!("A protection has no effect: {why}")),
+            Notice::NoBackend(why) => ("BackendNotFound", format!("A backend cannot answer: {why}")),
+            Notice::BadCertificate(why) => {
+                ("InvalidCertificate", format!("The Secret in spec.tls is not usable: {why}"))
+            }
             Notice::Ignored(why) => ("AnnotationIgnored", format!("A setting has no effect: {why}")),
             Notice::NotServed(why) => ("NoIngressClass", format!("No controller serves this Ingress: {why}")),
         };

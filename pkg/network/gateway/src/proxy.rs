@@ -19,19 +19,20 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use reachability::Peers;
 
-use crate::Origin;
 use crate::backend::{Backend, Protocol};
-use crate::dialer::{CONNECT_LIMIT, Dialer, Identity};
-use crate::target::{AMBIGUOUS_PATH, host_of, normalize};
-
 use crate::body::{RequestBody, ResponseBody, Silence};
-use crate::filters::{Mirror, Redirect};
+use crate::dialer::{CONNECT_LIMIT, Dialer, Identity};
+use crate::filters::Mirror;
 use crate::headers::{is_grpc, remove_hop_by_hop, rewrite, wanted_upgrade};
+use crate::origin::Origin;
 use crate::refusal::Refusal;
 use crate::routes::{Found, Routes};
-use crate::rule::{Rule, part_of};
+use crate::rule::{Rule, Target, part_of};
 use crate::table::host_name;
+use crate::target::{AMBIGUOUS_PATH, host_of, leads_upwards, normalize};
 use crate::transport::{RESPONSE_LIMIT, SendError, Transport};
+use crate::trusted_proxies::TrustedProxies;
+use crate::variables::Variables;
 
 /// How often a request is sent at most, each time to the next endpoint.
 const ATTEMPTS_MAX: usize = 3;
@@ -51,10 +52,29 @@ struct Asked<'a> {
     origin: &'a Origin,
 }
 
+impl Asked<'_> {
+    fn variables<'a>(&'a self, request: &'a Parts, rule: &'a Rule) -> Variables<'a> {
+        let host = self.host.and_then(|host| host.to_str().ok()).unwrap_or_default();
+        Variables { origin: self.origin, host, name: self.name, request, route: &rule.variables }
+    }
+
+    /// Applies the rewrites of an Ingress and the filters of a route.
+    fn change(&self, request: &mut Parts, rule: &Rule, target: &Target) -> Result<(), Refusal> {
+        rule.rewrites.evaluate(&self.variables(request, rule))?.apply(request);
+        for filters in [&rule.filters, &target.filters] {
+            filters.change(request, self.prefix);
+        }
+        // A rewrite of `/a(.*)` to `/b/$1` must not lead `/a../c` out of `/b`.
+        let is_rewritten = rule.rewrites.target.is_some() || rule.filters.path.is_some();
+        if is_rewritten && leads_upwards(request.uri.path()) { Err(AMBIGUOUS_PATH) } else { Ok(()) }
+    }
+}
+
 type Outcome = Result<Response<ResponseBody>, Refusal>;
 
 pub struct Proxy {
     pub identity: Arc<Identity>,
+    pub trusted_proxies: TrustedProxies,
     routes: ArcSwap<Routes>,
     transport: Arc<Transport>,
     peers: Peers,
@@ -63,11 +83,12 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub fn new(peers: Peers, identity: Arc<Identity>, shutdown: Shutdown) -> Self {
+    pub fn new(peers: Peers, identity: Arc<Identity>, trusted_proxies: TrustedProxies, shutdown: Shutdown) -> Self {
         Self {
             routes: ArcSwap::default(),
             transport: Arc::new(Transport::new(Dialer::Endpoints(identity.clone()))),
             identity,
+            trusted_proxies,
             peers,
             is_leaving: AtomicBool::new(false),
             shutdown,
@@ -100,6 +121,10 @@ impl Proxy {
             Ok(host) => host,
             Err(refusal) => return refusal.response(is_grpc),
         };
+        let origin = &match self.trusted_proxies.origin(origin, host.as_ref(), request.headers()) {
+            Ok(origin) => origin,
+            Err(refusal) => return refusal.response(is_grpc),
+        };
         let name = host_name(host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default());
         let found = self.routes.load().find(origin, &name, &request);
         let Found { rule, prefix, metrics } = match found {
@@ -108,8 +133,12 @@ impl Proxy {
         };
         let asked = Asked { host: host.as_ref(), name: &name, prefix, origin };
         let is_http1 = request.version() < Version::HTTP_2;
-        let served = self.serve(request, &rule, asked).await;
+        let mut cookies = HeaderMap::new();
+        let served = self.serve(request, &rule, asked, &mut cookies).await;
         let mut response = served.unwrap_or_else(|refusal| refusal.response(is_grpc));
+        for (name, value) in &cookies {
+            response.headers_mut().append(name, value.clone());
+        }
         if is_http1 && self.is_leaving.load(Ordering::Relaxed) {
             response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
         }
@@ -117,16 +146,23 @@ impl Proxy {
         response
     }
 
-    async fn serve(&self, mut request: Request<Incoming>, rule: &Rule, asked: Asked<'_>) -> Outcome {
+    /// `cookies` receives those of an authentication service, which belong into any response.
+    async fn serve(
+        &self,
+        mut request: Request<Incoming>,
+        rule: &Rule,
+        asked: Asked<'_>,
+        cookies: &mut HeaderMap,
+    ) -> Outcome {
         let Asked { host, name, prefix, origin } = asked;
         if let Some(redirect) = &rule.filters.redirect {
-            return redirected(redirect, redirect.location(name, request.uri(), prefix, origin));
+            return redirected(redirect.status, redirect.location(name, request.uri(), prefix, origin));
         }
         let Some(target) = rule.next_target() else {
             return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route has no backend"));
         };
         if let Some(redirect) = &target.filters.redirect {
-            return redirected(redirect, redirect.location(name, request.uri(), prefix, origin));
+            return redirected(redirect.status, redirect.location(name, request.uri(), prefix, origin));
         }
         let Some(backend) = &target.backend else {
             return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route's backend is invalid"));
@@ -134,25 +170,22 @@ impl Proxy {
         let upgrade = wanted_upgrade(request.headers(), request.version());
         let client = upgrade.is_some().then(|| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
-        parts.extensions.clear();
+        // The other extension is the spelling of the header names.
+        parts.extensions.remove::<OnUpgrade>();
         rewrite(&mut parts.headers, host, origin);
         if let Some(host) = host {
             parts.headers.insert(HOST, host.clone());
         }
-        let mut cookies = HeaderMap::new();
         if let Some(guard) = &rule.guard {
-            match Box::pin(self.guard(guard, &mut parts, &asked)).await? {
+            match Box::pin(self.guard(guard, rule, &mut parts, &asked)).await? {
                 ControlFlow::Break(response) => return Ok(response),
-                ControlFlow::Continue(headers) => cookies = headers,
+                ControlFlow::Continue(headers) => *cookies = headers,
             }
         }
-        for filters in [&rule.filters, &target.filters] {
-            filters.change(&mut parts, prefix);
+        if let Some((status, location)) = rule.rewrites.redirect(&asked.variables(&parts, rule)) {
+            return redirected(status, location);
         }
-        // A rewrite of `/a(.*)` to `/b/$1` must not lead `/a../c` out of `/b`.
-        if rule.filters.path.is_some() && parts.uri.path().split('/').any(|segment| segment == "..") {
-            return Err(AMBIGUOUS_PATH);
-        }
+        asked.change(&mut parts, rule, target)?;
         if rule.limits.body_size.is_some_and(|limit| body.size_hint().lower() > limit) {
             return Err(Refusal::TOO_LARGE);
         }
@@ -172,9 +205,6 @@ impl Proxy {
         let mut response = self.pass_on(response, client)?;
         for filters in [&rule.filters, &target.filters] {
             filters.response_headers.apply(response.headers_mut());
-        }
-        for (name, value) in &cookies {
-            response.headers_mut().append(name, value.clone());
         }
         if rule.limits.read.is_some() {
             response = response.map(|body| ResponseBody::Watched(Box::new(body), Silence::new(rule.limits.read)));
@@ -274,12 +304,12 @@ impl Proxy {
     }
 }
 
-fn redirected(redirect: &Redirect, location: String) -> Outcome {
+fn redirected(status: StatusCode, location: String) -> Outcome {
     let mut headers = HeaderMap::new();
     let location = HeaderValue::try_from(location);
     headers.insert(LOCATION, location.map_err(|_| Refusal(StatusCode::BAD_REQUEST, "the host is not valid"))?);
     let mut response = Response::new(ResponseBody::default());
-    *response.status_mut() = redirect.status;
+    *response.status_mut() = status;
     *response.headers_mut() = headers;
     Ok(response)
 }

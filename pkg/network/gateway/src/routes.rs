@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use http::{Request, StatusCode};
 
-use crate::Origin;
+use crate::guard::Guard;
 use crate::hosts::{ByHost, preferred};
+use crate::locations::literal_start;
 use crate::metrics::RouteMetrics;
+use crate::origin::Origin;
 use crate::refusal::Refusal;
 use crate::rule::{Route, Rule};
 use crate::site::Site;
 use crate::table::RoutingTable;
-use crate::target::{AMBIGUOUS_PATH, lenient_reading};
+use crate::target::{AMBIGUOUS_PATH, lenient_readings};
 
 /// A path of an Ingress.
 #[derive(Clone, Debug)]
@@ -57,7 +59,8 @@ impl PortRoutes {
     }
 
     /// Returns the route with the more precise host if both an Ingress and a route of a Gateway match. With equal hosts,
-    /// the Gateway counts, so that users can move from one to the other path by path.
+    /// the Gateway counts, so that users can move from one to the other path by path. A protected path of an Ingress
+    /// yields only to a path that is at least as long.
     fn find<B>(&self, host: &str, path: &str, request: &Request<B>) -> Option<Found> {
         let first = |routes: &Vec<Route>| {
             let route = routes.iter().find(|route| route.conditions.are_met_by(request))?;
@@ -74,6 +77,12 @@ impl PortRoutes {
                 Some(Found { rule, prefix: 0, metrics })
             })
         });
+        if let (Some((_, route)), Some((_, Found { rule, .. }))) = (&of_gateway, &of_ingress)
+            && rule.guard.as_ref().is_some_and(Guard::protects)
+            && literal_start(&rule.variables.location_path).trim_end_matches('/').len() > route.prefix
+        {
+            return preferred(of_ingress, of_gateway);
+        }
         preferred(of_gateway, of_ingress)
     }
 }
@@ -94,11 +103,7 @@ impl Routes {
         let (find, path) = (|path: &str| port?.find(host, path, request), request.uri().path());
         let found = find(path).ok_or(Refusal(StatusCode::NOT_FOUND, "no route matches this host and path"))?;
         // Otherwise `/public/..%2Fadmin` would pass the guard of `/admin`.
-        match lenient_reading(path).map(|lenient| find(&lenient)) {
-            Some(other) if !other.as_ref().is_some_and(|other| Arc::ptr_eq(&other.rule, &found.rule)) => {
-                Err(AMBIGUOUS_PATH)
-            }
-            _ => Ok(found),
-        }
+        let is_same = |reading: &String| find(reading).is_some_and(|other| Arc::ptr_eq(&other.rule, &found.rule));
+        if lenient_readings(path).iter().all(is_same) { Ok(found) } else { Err(AMBIGUOUS_PATH) }
     }
 }

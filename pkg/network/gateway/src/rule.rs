@@ -11,6 +11,8 @@ use crate::backend::Backend;
 use crate::filters::Filters;
 use crate::guard::Guard;
 use crate::metrics::RouteMetrics;
+use crate::rewrites::Rewrites;
+use crate::variables::RouteVariables;
 
 /// Conditions besides host and path.
 #[derive(Debug, Default)]
@@ -79,6 +81,8 @@ pub struct Limits {
 pub struct Rule {
     pub guard: Option<Guard>,
     pub limits: Limits,
+    pub rewrites: Rewrites,
+    pub variables: RouteVariables,
     pub filters: Filters,
     pub targets: Vec<Target>,
     /// The time for the whole request, up to the head of the response.

@@ -4,122 +4,34 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Change, Handler, Index, Informer, Informers, ObjectKey, Scope, Store};
-use component_helpers::services::{EndpointSlice, Service};
+use client::{Change, Handler, Informer, Informers, ObjectKey, Scope};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
 use crate::Config;
-use crate::annotations::Notice;
-use crate::backend::{Backend, BackendPort, Endpoints, alias_of, external_endpoints, find_endpoints};
+use crate::backend::{Backend, BackendPort};
 use crate::backends::Backends;
 use crate::certificates::{SecretCache, ServerNames, self_signed};
 use crate::changes::{Pending, on_change};
 use crate::class::{OwnClasses, find_missing_class};
-use crate::compile::{compile_routes, find_tls_hosts, sort_by_age};
-use crate::gateway_api::{self, GatewayApi, Patches, Plan, PortUse, Snapshot, Surroundings, UsedPorts};
-use crate::ingress_rules::{IngressRules, Prepared};
-use crate::metrics::RouteMetrics;
-use crate::notices::Notices;
+use crate::compile::{find_tls_hosts, sort_by_age};
+use crate::gateway_api::{self, GatewayApi, Patches, Plan, PortUse, Snapshot, Surroundings};
+use crate::ingress_routes::IngressRoutes;
+use crate::ingress_rules::Prepared;
+use crate::notices::{Findings, Notice, Notices};
 use crate::ports::Ports;
 use crate::proxy::Proxy;
-use crate::routes::{IngressRoute, PortRoutes, Routes};
+use crate::routes::{PortRoutes, Routes};
 use crate::site::Site;
+use crate::sources::Sources;
 use crate::status::CONTROL_PLANE;
-use crate::types::PortReference;
-use crate::types::{Ingress, IngressClass, Metadata, Node, Secret};
+use crate::types::{Ingress, IngressClass, Node, Service};
 
 /// The shortest and the longest interval between two updates.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long Ingresses wait for the objects of the Gateway API at the start.
 const LOADING_MAX: Duration = Duration::from_secs(10);
-
-/// The objects behind Ingresses, followed only while there are any to serve.
-struct Sources {
-    services: Store<Service>,
-    slices: Index<EndpointSlice>,
-    /// ExternalName Services, by the Service of this cluster that they name.
-    aliases: Index<Service>,
-    cluster_domain: String,
-    secrets: Store<Secret>,
-    _handlers: (Handler<Service>, Handler<EndpointSlice>, Handler<Secret>),
-}
-
-impl Sources {
-    async fn new(informers: &Informers, pending: &Arc<Pending>, cluster_domain: &str) -> Self {
-        let services = informers.get::<Service>(Scope::all());
-        let slices = informers.get::<EndpointSlice>(Scope::all());
-        let secrets = informers.get::<Secret>(Scope::all());
-        tokio::join!(services.synced(), slices.synced(), secrets.synced());
-        let by_service = slices.store().index("service", |slice: &EndpointSlice| {
-            slice.service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
-        });
-        let domain = cluster_domain.to_owned();
-        let aliases = services.store().index("alias", move |service: &Service| {
-            alias_of(service, &domain).map(|key| key.to_string().into()).into_iter().collect()
-        });
-        let handlers = (
-            on_change(&services, pending, |changes, change| {
-                let facts = [&change.old, &change.new].map(|side| side.as_ref().map(|s| (&s.spec, &s.status)));
-                changes.service_ports |= facts[0] != facts[1];
-                changes.services.insert(change.key.clone());
-            }),
-            on_change(&slices, pending, |changes, change| {
-                let slices = change.old.iter().chain(&change.new);
-                let keys = slices.filter_map(|slice| Some(ObjectKey::new(&slice.metadata.namespace, slice.service()?)));
-                changes.services.extend(keys);
-            }),
-            on_change(&secrets, pending, |changes, change| {
-                let mut secrets = change.old.iter().chain(&change.new);
-                changes.routes |= secrets.any(|secret| !secret.data.is_empty());
-            }),
-        );
-        let cluster_domain = cluster_domain.to_owned();
-        Self {
-            services: services.store(),
-            slices: by_service,
-            aliases,
-            cluster_domain,
-            secrets: secrets.store(),
-            _handlers: handlers,
-        }
-    }
-
-    fn endpoints(&self, service: &ObjectKey, port: &BackendPort) -> Endpoints {
-        let of_pods = |key: &ObjectKey, port: &BackendPort| {
-            let found = self.services.get_key(key);
-            found.map(|found| find_endpoints(port, &found, &self.slices.get(&key.to_string()))).unwrap_or_default()
-        };
-        let Some(external) = self.services.get_key(service).filter(|found| found.spec.kind == "ExternalName") else {
-            return of_pods(service, port);
-        };
-        let outside = external_endpoints(port, &external);
-        // The machine's resolver does not know the names of the cluster.
-        match alias_of(&external, &self.cluster_domain).zip(outside.name.as_ref()) {
-            Some((target, (_, number))) => {
-                of_pods(&target, &BackendPort { port: PortReference { name: String::new(), number: *number }, ..*port })
-            }
-            None => outside,
-        }
-    }
-
-    /// The ports of the nodes that lead to Services.
-    fn service_ports(&self, addresses: &BTreeSet<String>) -> UsedPorts {
-        let mut used = UsedPorts::new();
-        for service in self.services.list().iter().filter(|service| service.spec.kind != "ClusterIP") {
-            let mut balanced = service.status.load_balancer.ingress.iter();
-            let is_balanced = balanced.any(|address| addresses.contains(&address.ip));
-            let owner = format!("Service {}/{}", service.metadata.namespace, service.metadata.name);
-            for port in service.spec.ports.iter().filter(|port| matches!(port.protocol.as_str(), "" | "TCP")) {
-                let numbers = [(port.port, is_balanced), (port.node_port, port.node_port != 0)];
-                let numbers = numbers.into_iter().filter(|(_, is_used)| *is_used);
-                used.extend(numbers.map(|(number, _)| (number, PortUse { is_tls: None, owner: owner.clone() })));
-            }
-        }
-        used
-    }
-}
 
 /// The ports of Ingresses.
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +55,8 @@ pub struct Sync {
     self_signed: Arc<CertifiedKey>,
     gateway_api: GatewayApi,
     has_gateways: bool,
+    /// Whether an Ingress admits clients by their addresses.
+    pub has_address_lists: bool,
     cluster_domain: String,
     proxy: Arc<Proxy>,
     ports: Ports,
@@ -169,6 +83,7 @@ impl Sync {
         Ok(Self {
             gateway_api: GatewayApi::new(config, &pending, patches),
             has_gateways: false,
+            has_address_lists: false,
             cluster_domain,
             informers,
             ingress_ports,
@@ -204,6 +119,7 @@ impl Sync {
             tokio::select! {
                 () = self.pending.changed() => {}
                 () = self.gateway_api.grown() => self.pending.add(|changes| changes.routes = true),
+                () = self.certificates.validity_changed() => self.pending.add(|changes| changes.routes = true),
                 () = self.notices.repeat() => {}
                 () = self.ports.retry() => self.pending.add(|changes| changes.routes = true),
             }
@@ -217,7 +133,8 @@ impl Sync {
     async fn update(&mut self) -> Result<(), pki::Error> {
         tokio::join!(self.ingresses.synced(), self.classes.synced());
         let changes = self.pending.take();
-        if changes.routes || (changes.service_ports && self.has_gateways) {
+        let is_backend = |service| self.backends.of(service).next().is_some();
+        if changes.routes || changes.redefined.iter().any(is_backend) || (changes.service_ports && self.has_gateways) {
             self.replace_routes().await?;
         }
         let Some(sources) = &self.sources else { return Ok(()) };
@@ -251,22 +168,21 @@ impl Sync {
         self.backends.begin();
         self.certificates.begin();
         self.prepared.begin();
-        let notices = self.add_ingresses(&ingresses, &mut routes, &mut sites);
-        let unserved =
-            others.iter().map(|ingress| Vec::from_iter(find_missing_class(ingress, &classes).map(Notice::NotServed)));
-        self.notices.set(
-            ingresses
-                .iter()
-                .zip(notices)
-                .chain(others.iter().zip(unserved))
-                .map(|(ingress, notices)| (&**ingress, notices)),
-        );
+        let mut findings = Findings::default();
+        self.add_ingresses(&ingresses, &mut routes, &mut sites, &mut findings);
+        for ingress in &others {
+            findings.add(ingress, find_missing_class(ingress, &classes).map(Notice::NotServed));
+        }
         let plan = snapshot.as_ref().map(|snapshot| self.plan(snapshot, &sites));
         if let Some(plan) = &plan {
             plan.add_routes(&mut routes);
             plan.add_sites(&mut sites);
         }
         self.backends.end();
+        if let Some(sources) = &self.sources {
+            self.backends.services().for_each(|service| sources.report_annotations(service, &mut findings));
+        }
+        self.notices.set(findings);
         tracing::debug!(ingresses = ingresses.len(), services = self.backends.len(), "replaced the routes");
         self.proxy.set_routes(Routes(routes));
         self.ports.set(sites).await?;
@@ -276,36 +192,20 @@ impl Sync {
         Ok(())
     }
 
-    /// Returns the notices for each Ingress.
     fn add_ingresses(
         &mut self,
         ingresses: &[Arc<Ingress>],
         routes: &mut HashMap<Site, PortRoutes>,
         sites: &mut BTreeMap<Site, Option<ServerNames>>,
-    ) -> Vec<Vec<Notice>> {
-        let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else { return Vec::new() };
+        findings: &mut Findings,
+    ) {
+        self.has_address_lists = false;
+        let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else { return };
         let IngressPorts { http, https } = self.ingress_ports;
         let [http, https] = [http, https].map(Site::shared);
-        let key_of = |ingress: &Ingress| ObjectKey::new(&ingress.metadata.namespace, &ingress.metadata.name);
-        let mut all = HashMap::new();
-        let table = Arc::new(compile_routes(ingresses, |claim| {
-            let mut backend = |service: &ObjectKey, port: BackendPort| {
-                self.backends.get(service, port.clone(), || sources.endpoints(service, &port))
-            };
-            let rules = all.entry(key_of(claim.ingress)).or_insert_with(|| {
-                IngressRules::new(claim.ingress, &mut self.prepared, |key| sources.secrets.get_key(key), &mut backend)
-            });
-            let Metadata { namespace, name, .. } = &claim.ingress.metadata;
-            let service = ObjectKey::new(namespace, &claim.service.name);
-            let port = BackendPort { port: claim.service.port.clone(), protocol: rules.settings.protocol };
-            let (rule, pattern) = if rules.settings.is_annotated {
-                let (rule, pattern) = rules.rule(claim, backend(&service, port), &mut self.prepared);
-                (Arc::new(rule), pattern)
-            } else {
-                (self.backends.rule(&service, port.clone(), || sources.endpoints(&service, &port)), None)
-            };
-            (IngressRoute { rule, metrics: RouteMetrics::of("Ingress", namespace, name) }, pattern)
-        }));
+        let IngressRoutes { table, has_address_lists } =
+            IngressRoutes::new(ingresses, sources, &mut self.backends, &mut self.prepared, findings);
+        self.has_address_lists = has_address_lists;
         for site in [http, https] {
             routes.entry(site).or_default().ingresses = Some(table.clone());
         }
@@ -313,10 +213,11 @@ impl Sync {
         let find = |secret: &ObjectKey| sources.secrets.get_key(secret);
         let names = ServerNames::of_ingresses(&hosts, fallback, &mut self.certificates, find);
         sites.extend([(http, None), (https, Some(names))]);
-        let notices = |ingress: &Arc<Ingress>| {
-            all.remove(&key_of(ingress)).map(|rules| rules.settings.notices).unwrap_or_default()
-        };
-        ingresses.iter().map(notices).collect()
+        for ingress in ingresses {
+            let hosts = find_tls_hosts(std::slice::from_ref(ingress));
+            let faults = hosts.iter().filter_map(|(host, secret)| self.certificates.find_fault(secret, host));
+            findings.add(ingress, faults.map(Notice::BadCertificate));
+        }
     }
 
     /// Plans the Gateways beside the Ingresses, which have `sites`.

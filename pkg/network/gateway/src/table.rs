@@ -1,13 +1,14 @@
 //! The routing table: from the host and path of a request to its route.
 //!
 //! A lookup costs a few hash lookups, however many routes there are: one for each form of the host and, in each, one
-//! for each path element down to the deepest prefix. A host's regular expressions are tried one by one.
+//! for each path element down to the deepest prefix. The [`Locations`] of a host are tried one by one.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use crate::hosts::{ByHost, Rank};
+use crate::locations::Locations;
 
 /// The part of the paths that a route matches.
 #[derive(Clone, Copy, Debug)]
@@ -15,14 +16,6 @@ pub enum PathMatch<'a> {
     Exact(&'a str),
     /// Matches whole elements: `/a` matches `/a/b`, but not `/ab`. A slash at the end makes no difference.
     Prefix(&'a str),
-}
-
-/// A path that is a regular expression.
-#[derive(Debug)]
-pub struct Pattern {
-    pub regex: regex::bytes::Regex,
-    /// The length of its text. As in ingress-nginx, the longest path that matches counts.
-    pub length: usize,
 }
 
 /// The routes of one host.
@@ -33,15 +26,15 @@ struct Paths<R> {
     prefixes: HashMap<String, R>,
     /// The number of elements in the longest prefix, which bounds the cost of a lookup.
     depth: usize,
-    /// The longest first.
-    patterns: Vec<(Pattern, R)>,
+    /// A host with these has no other paths.
+    locations: Option<Locations<R>>,
     /// For paths without a route.
     default: Option<R>,
 }
 
 impl<R> Default for Paths<R> {
     fn default() -> Self {
-        Self { exact: HashMap::new(), prefixes: HashMap::new(), depth: 0, patterns: Vec::new(), default: None }
+        Self { exact: HashMap::new(), prefixes: HashMap::new(), depth: 0, locations: None, default: None }
     }
 }
 
@@ -58,24 +51,18 @@ impl<R> Paths<R> {
     }
 
     fn find<'a, F>(&'a self, path: &str, choose: &mut impl FnMut(&'a R) -> Option<F>) -> Option<F> {
+        if let Some(locations) = &self.locations {
+            return choose(&locations.find(path)?.1);
+        }
         if let Some(found) = self.exact.get(path).and_then(&mut *choose) {
             return Some(found);
         }
-        let by_prefix = self.find_prefix(path, choose);
-        let shortest = by_prefix.as_ref().map_or(0, |(length, _)| *length);
-        let longer = self.patterns.iter().take_while(|(pattern, _)| pattern.length >= shortest);
-        let mut matching = longer.filter(|(pattern, _)| pattern.regex.is_match(path.as_bytes()));
-        matching.find_map(|(_, route)| choose(route)).or(by_prefix.map(|(_, found)| found))
-    }
-
-    /// Returns the length of the prefix too.
-    fn find_prefix<'a, F>(&'a self, path: &str, choose: &mut impl FnMut(&'a R) -> Option<F>) -> Option<(usize, F)> {
         // Each slash ends a possible prefix, and so does the end of the path.
         let slashes = path.match_indices('/').map(|(index, _)| index);
         let mut prefix = &path[..slashes.chain([path.len()]).take(self.depth + 1).last()?];
         loop {
             if let Some(found) = self.prefixes.get(prefix).and_then(&mut *choose) {
-                return Some((prefix.len(), found));
+                return Some(found);
             }
             prefix = &prefix[..prefix.rfind('/')?];
         }
@@ -100,9 +87,8 @@ impl<R> RoutingTable<R> {
         self.0.entry(host, Paths::default).entry(path)
     }
 
-    pub fn add_pattern(&mut self, host: &str, pattern: Pattern, route: R) {
-        let patterns = &mut self.0.entry(host, Paths::default).patterns;
-        patterns.insert(patterns.partition_point(|(known, _)| known.length >= pattern.length), (pattern, route));
+    pub fn set_locations(&mut self, host: &str, locations: Locations<R>) {
+        self.0.entry(host, Paths::default).locations = Some(locations);
     }
 
     /// Sets the route for requests to `host` that no other route of any host matches, unless there is one already.

@@ -1,8 +1,11 @@
 //! The host and the path of a request, in the one form that the gateway and its backends both understand.
 
+use std::borrow::Cow;
+
 use http::header::HOST;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Request, StatusCode, Uri, Version};
+use percent_encoding::percent_decode_str;
 
 use crate::refusal::Refusal;
 
@@ -25,7 +28,7 @@ pub fn host_of<B>(request: &Request<B>) -> Result<Option<HeaderValue>, Refusal> 
 }
 
 /// A name or an address, with or without a port.
-fn is_host(text: &[u8]) -> bool {
+pub fn is_host(text: &[u8]) -> bool {
     let (name, port) = match text.iter().rposition(|byte| matches!(byte, b':' | b']')) {
         Some(colon) if text[colon] == b':' => (&text[..colon], &text[colon + 1..]),
         _ => (text, &[][..]),
@@ -37,7 +40,7 @@ fn is_host(text: &[u8]) -> bool {
     is_name && port.iter().all(u8::is_ascii_digit)
 }
 
-fn is_unreserved(byte: u8) -> bool {
+pub fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
@@ -76,16 +79,40 @@ fn without_dots<'a>(segments: impl Iterator<Item = &'a str>) -> String {
     format!("/{}", kept.join("/"))
 }
 
-/// The path as the most lenient backends read it, if that differs. They take encoded slashes and backslashes for slashes,
-/// drop `;parameters` and merge slashes.
-pub fn lenient_reading(path: &str) -> Option<String> {
-    if !path.contains(['%', '\\', ';']) && !path.contains("//") {
-        return None;
+/// The path that nginx compares with its locations. Slashes stay encoded: see [`lenient_readings`].
+pub fn decoded(path: &str) -> Cow<'_, [u8]> {
+    if !path.contains('%') {
+        return path.as_bytes().into();
     }
-    let split = ["%2f", "%2F", "%5c", "%5C", "\\"].iter().fold(path.to_owned(), |path, slash| path.replace(slash, "/"));
-    let segments = split.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
-    let segments = segments.filter(|segment| !segment.is_empty()).chain(split.ends_with('/').then_some(""));
-    Some(without_dots(segments)).filter(|lenient| lenient != path)
+    percent_decode_str(&path.replace("%2F", "%252F").replace("%2f", "%252F")).collect()
+}
+
+/// The other paths that backends may read in this one. Each may take encoded slashes or backslashes for slashes, or drop
+/// `;parameters`, and then merges slashes.
+pub fn lenient_readings(path: &str) -> Vec<String> {
+    if !path.contains(['%', '\\', ';']) && !path.contains("//") {
+        return Vec::new();
+    }
+    let habits: [fn(&str) -> String; 3] = [
+        |path| path.replace("%2f", "/").replace("%2F", "/"),
+        |path| path.replace("%5c", "/").replace("%5C", "/").replace('\\', "/"),
+        |path| path.split('/').filter_map(|segment| segment.split(';').next()).collect::<Vec<_>>().join("/"),
+    ];
+    let mut readings = vec![path.to_owned()];
+    for habit in habits {
+        let changed = readings.iter().filter_map(|reading| Some(habit(reading)).filter(|new| new != reading));
+        readings.extend(changed.collect::<Vec<_>>());
+    }
+    let merged = |reading: &String| {
+        without_dots(reading.split('/').filter(|part| !part.is_empty()).chain(reading.ends_with('/').then_some("")))
+    };
+    readings.iter().map(merged).filter(|reading| reading != path).collect()
+}
+
+/// Whether any backend could find the segment `..` in a path.
+pub fn leads_upwards(path: &str) -> bool {
+    let path = Cow::from(percent_decode_str(path));
+    path.split(|byte| b"/\\".contains(byte)).any(|segment| segment == b".." || segment.starts_with(b"..;"))
 }
 
 #[cfg(test)]

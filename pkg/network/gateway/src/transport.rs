@@ -15,8 +15,10 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::backend::Protocol;
 use crate::body::{BoxError, RequestBody, ResponseBody};
+use crate::connection::HEADER_LINES_MAX;
 use crate::dialer::{Dialer, connect_limit};
 use crate::http2_pool::Http2Pool;
+use crate::tolerant::TolerantConnector;
 
 /// Time from the start of a request to the head of its response. Large uploads and long polls fit.
 pub const RESPONSE_LIMIT: Duration = Duration::from_secs(24 * 3600);
@@ -41,23 +43,34 @@ fn root_cause(error: &BoxError) -> String {
     std::iter::successors(Some(outer), |error| error.source()).last().unwrap_or(outer).to_string()
 }
 
-type HttpsClient = Client<HttpsConnector<Dialer>, RequestBody>;
+type Http1Client<C> = Client<TolerantConnector<C>, RequestBody>;
+type HttpsClient = Http1Client<HttpsConnector<Dialer>>;
 
 pub struct Transport {
     dialer: Dialer,
-    http1: Client<Dialer, RequestBody>,
+    http1: Http1Client<Dialer>,
     /// Created for the first request with TLS.
     https: OnceLock<HttpsClient>,
     outside: OnceLock<HttpsClient>,
     http2: Http2Pool,
 }
 
-fn http1_client<C: Connect + Clone>(connector: C) -> Client<C, RequestBody> {
+fn http1_client<C>(connector: C) -> Http1Client<C>
+where
+    TolerantConnector<C>: Connect + Clone,
+{
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_LIMIT)
         .pool_max_idle_per_host(IDLE_MAX)
-        .build(connector)
+        .http1_max_headers(HEADER_LINES_MAX)
+        // Old devices know `Content-Length` and `SOAPAction` only in this spelling.
+        .http1_preserve_header_case(true)
+        .http1_title_case_headers(true)
+        .http1_allow_spaces_after_header_name_in_responses(true)
+        .http1_allow_obsolete_multiline_headers_in_responses(true)
+        .http1_ignore_invalid_headers_in_responses(true)
+        .build(TolerantConnector(connector))
 }
 
 impl Transport {
@@ -66,13 +79,13 @@ impl Transport {
         Self { dialer, http1, https: OnceLock::new(), outside: OnceLock::new(), http2 }
     }
 
-    /// The client for endpoints with TLS. Their certificates are not verified: pods have no names of their own.
+    /// The client for endpoints with TLS.
     fn https(&self) -> Result<&HttpsClient, SendError> {
         if let Some(client) = self.https.get() {
             return Ok(client);
         }
-        let tls = pki::tls::unverified_client().map_err(|error| SendError::Unreachable(error.into()))?;
-        let builder = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
+        let tls = crate::backend_tls::client_config().map_err(|error| SendError::Unreachable(error.into()))?;
+        let builder = HttpsConnectorBuilder::new().with_tls_config(tls);
         let connector = builder.https_only().enable_http1().wrap_connector(self.dialer.clone());
         Ok(self.https.get_or_init(|| http1_client(connector)))
     }

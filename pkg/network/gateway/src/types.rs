@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use component_helpers::services::{Service, ServicePort};
+use component_helpers::services::{ServicePort, ServiceSpec, ServiceStatus};
 use k8s_openapi::ByteString;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+
+use crate::protections::is_of_controller;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -101,12 +103,34 @@ pub struct ServiceBackend {
     pub port: PortReference,
 }
 
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Service {
+    #[serde(deserialize_with = "metadata_of_service")]
+    pub metadata: Metadata,
+    pub spec: ServiceSpec,
+    pub status: ServiceStatus,
+}
+
+/// Keeps only the annotations of ingress controllers. Others can be large.
+fn metadata_of_service<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Metadata, D::Error> {
+    let mut metadata = Metadata::deserialize(deserializer)?;
+    metadata.annotations.retain(|key, _| is_of_controller(key));
+    Ok(Metadata { labels: BTreeMap::new(), managed_fields: Vec::new(), ..metadata })
+}
+
 /// A port of a Service, by name or number.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd)]
 #[serde(default)]
 pub struct PortReference {
     pub name: String,
     pub number: u16,
+}
+
+impl std::fmt::Display for PortReference {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.name.is_empty() { write!(f, "{}", self.number) } else { f.write_str(&self.name) }
+    }
 }
 
 impl PortReference {
@@ -239,5 +263,6 @@ pub struct NodeAddress {
 
 client::cached!(IngressClass, "networking.k8s.io", "v1", "ingressclasses", at metadata);
 client::cached!(Ingress, "networking.k8s.io", "v1", "ingresses", at metadata);
+client::cached!(Service, "", "v1", "services", at metadata);
 client::cached!(Secret, "", "v1", "secrets", at metadata);
 client::cached!(Node, "", "v1", "nodes", at metadata);

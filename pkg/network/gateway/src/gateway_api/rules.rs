@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use apimachinery::duration::parse_go_duration;
 use client::ObjectKey;
-use component_helpers::services::Service;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 
@@ -19,6 +18,7 @@ use crate::filters::{Filters, HeaderChanges, Mirror, PathChange, Redirect};
 use crate::headers::is_framing;
 use crate::rule::{Conditions, Rule, Target};
 use crate::types::PortReference;
+use crate::types::Service;
 
 /// The API's own limit, which keeps the sum of all weights small.
 const WEIGHT_MAX: u32 = 1_000_000;
@@ -93,12 +93,11 @@ impl<'a> Compiler<'a> {
             targets.push(Target { backend: self.find(reference), weight, filters: self.filters(&reference.filters)? });
         }
         Ok(Rule {
-            guard: None,
-            limits: crate::rule::Limits::default(),
             filters: self.filters(&spec.filters)?,
             targets,
             request_limit: limit(spec.timeouts.request.as_deref())?,
             attempt_limit: limit(spec.timeouts.backend_request.as_deref())?,
+            ..Rule::default()
         })
     }
 

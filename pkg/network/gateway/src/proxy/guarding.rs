@@ -9,7 +9,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 
 use super::{Asked, Outcome, Proxy, redirected};
 use crate::body::{RequestBody, ResponseBody};
-use crate::external_auth::{Decider, FAILED, Variables};
+use crate::external_auth::{Decider, FAILED};
 use crate::filters::Redirect;
 use crate::guard::{Guard, PlainHttp};
 use crate::refusal::Refusal;
@@ -25,15 +25,16 @@ impl Proxy {
     pub(super) async fn guard(
         &self,
         guard: &Guard,
+        rule: &Rule,
         request: &mut Parts,
         asked: &Asked<'_>,
     ) -> Result<Verdict, Refusal> {
-        let Asked { host, name, origin, .. } = *asked;
-        guard.check_client(origin.client.ip(), origin.is_tls)?;
+        let Asked { name, origin, .. } = *asked;
+        guard.check_client(origin)?;
         if !origin.is_tls && guard.plain_http == PlainHttp::Redirected {
             let (status, scheme) = (StatusCode::PERMANENT_REDIRECT, Some("https".to_owned()));
             let redirect = Redirect { status, scheme, host: None, port: None, path: None };
-            return redirected(&redirect, redirect.location(name, &request.uri, 0, origin)).map(ControlFlow::Break);
+            return redirected(status, redirect.location(name, &request.uri, 0, origin)).map(ControlFlow::Break);
         }
         if let Some(basic) = &guard.basic {
             // The backend does not get the password.
@@ -43,13 +44,16 @@ impl Proxy {
             };
             if !is_accepted {
                 let mut response = Refusal::UNAUTHORIZED.response(crate::headers::is_grpc(&request.headers));
-                response.headers_mut().insert(WWW_AUTHENTICATE, basic.challenge.clone());
+                let realm = basic.realm.as_ref().map(|realm| realm.text(&asked.variables(request, rule)));
+                let challenge = format!("Basic realm=\"{}\"", realm.unwrap_or_default().replace(['"', '\\'], ""));
+                response
+                    .headers_mut()
+                    .insert(WWW_AUTHENTICATE, challenge.try_into().map_err(|_| Refusal::UNAUTHORIZED)?);
                 return Ok(ControlFlow::Break(response));
             }
         }
         let Some(external) = &guard.external else { return Ok(ControlFlow::Continue(HeaderMap::new())) };
-        let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let variables = Variables { is_tls: origin.is_tls, host, name, request };
+        let variables = asked.variables(request, rule);
         let question = external.settings.question(&variables).ok_or(FAILED)?;
         let decision = tokio::time::timeout(DECISION_LIMIT, self.ask(&external.decider, question, asked)).await;
         let Ok(Ok(decision)) = decision else { return Err(FAILED) };
@@ -70,9 +74,10 @@ impl Proxy {
                 // A route with authentication cannot decide: it may be the one that asks.
                 let is_open = |guard: &Guard| !guard.is_closed && guard.basic.is_none() && guard.external.is_none();
                 let target = found.rule.next_target().filter(|_| found.rule.guard.as_ref().is_none_or(is_open));
-                let backend = target.and_then(|target| target.backend.as_ref()).ok_or(FAILED)?;
+                let target = target.ok_or(FAILED)?;
+                let backend = target.backend.as_ref().ok_or(FAILED)?;
                 let (mut parts, body) = question.into_parts();
-                found.rule.filters.change(&mut parts, found.prefix);
+                Asked { prefix: found.prefix, ..*asked }.change(&mut parts, &found.rule, target)?;
                 self.forward(backend, parts, body, &found.rule).await
             }
             Decider::Outside => self.transport.send_outside(question).await.map_err(|error| {

@@ -100,6 +100,10 @@ impl Api {
         }
     }
 
+    pub fn has_written(&self, is_wanted: impl Fn(&Value) -> bool) -> bool {
+        self.state.lock().writes.iter().any(|(_, body)| is_wanted(body))
+    }
+
     pub fn client(&self) -> Client {
         let api = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {

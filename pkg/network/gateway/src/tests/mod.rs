@@ -4,6 +4,7 @@ mod api;
 mod bodies;
 mod cluster;
 mod conformance;
+mod old_servers;
 mod servers;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -36,6 +37,10 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
         pod_ranges: Vec::new(),
         has_pool,
         virtual_address: None,
+        trusted_proxies: crate::TrustedProxies {
+            by_headers: vec!["127.0.0.1/32".parse().unwrap()],
+            ..Default::default()
+        },
         peers: Peers::default(),
         has_detour: false,
         has_routes: tokio::sync::watch::Sender::default(),
@@ -305,6 +310,68 @@ async fn certificates_are_chosen_by_server_name() {
     for (name, has_own) in cases {
         let (_, certificate) = servers::open_tls(gateway.https, name, servers::trust_anyone()).await;
         assert_eq!(certificate == der, has_own, "{name}");
+    }
+}
+
+#[test]
+fn the_fault_of_a_secret_is_named() {
+    let authority = Authority::generate("test").unwrap();
+    let good = secret(&authority, "1").0;
+    let with_key = |key| Secret { data: crate::types::SecretData { key, ..good.data.clone() }, ..Secret::default() };
+    for (secret, host, expected) in [
+        (Some(&*good), "a.apps.example", None),
+        (Some(&*good), "other.example", Some("not among the DNS names")),
+        (None, "web.example", Some("does not exist")),
+        (Some(&with_key(secret(&authority, "2").0.data.key.clone())), "web.example", Some("does not belong")),
+        (Some(&with_key(ByteString::default())), "web.example", Some("no unencrypted private key")),
+        (Some(&expired_version_1()), "web.example", Some("has expired")),
+    ] {
+        let key = ObjectKey::new("default", "tls");
+        let mut cache = crate::certificates::SecretCache::default();
+        cache.begin();
+        drop(cache.get(&key, secret));
+        let fault = cache.find_fault(&key, host);
+        assert_eq!(fault.as_ref().map(|text| text.contains(expected.unwrap())), expected.map(|_| true), "{fault:?}");
+    }
+}
+
+fn expired_version_1() -> Secret {
+    let pem = ByteString(include_bytes!("expired-version-1.txt").to_vec());
+    Secret {
+        data: crate::types::SecretData { certificate: pem.clone(), key: pem, ..Default::default() },
+        ..Secret::default()
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_of_version_1_is_served_and_accepted_from_an_endpoint() {
+    let device = Gateway::start();
+    device.set_certificates(&[(String::new(), ObjectKey::new("default", "tls"))], |_| {
+        Some(Arc::new(expired_version_1()))
+    });
+    device.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    let gateway = Gateway::start();
+    for protocol in [Protocol::Https, Protocol::Http2Tls] {
+        gateway.route_to(&[device.https], protocol);
+        assert_eq!(fetch(gateway.http, Wire::Http1, None, get("/")).await.status(), StatusCode::OK);
+    }
+}
+
+#[tokio::test]
+async fn only_listed_proxies_use_the_proxy_protocol_and_they_must() {
+    let line = "PROXY TCP4 192.0.2.7 192.0.2.1 9 80\r\n";
+    for (range, start, expected) in
+        [("127.0.0.1/32", line, Some("192.0.2.7")), ("127.0.0.1/32", "", None), ("192.0.2.1/32", line, None)]
+    {
+        let gateway =
+            Gateway::behind(crate::TrustedProxies { by_protocol: vec![range.parse().unwrap()], ..Default::default() });
+        gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+        for (address, tls) in [(gateway.http, None), (gateway.https, Some(("a", servers::trust_anyone())))] {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(start.as_bytes()).await.unwrap();
+            let response = servers::send_whole(stream, Wire::Http1, tls, get("/")).await.unwrap_or_default();
+            assert_eq!(response.headers().get("seen-x-real-ip").map(|ip| ip.to_str().unwrap()), expected);
+        }
     }
 }
 

@@ -55,11 +55,15 @@ pub struct Gateway {
 
 impl Gateway {
     pub fn start() -> Self {
+        Self::behind(crate::TrustedProxies::default())
+    }
+
+    pub fn behind(proxies: crate::TrustedProxies) -> Self {
         let bind = || Listener::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let (http, https, shutdown) = (bind(), bind(), Shutdown::new());
         let [http_address, https_address] = [&http, &https].map(|listener| listener.0.local_addr().unwrap());
         let peers = Peers::default();
-        let proxy = Arc::new(Proxy::new(peers.clone(), Arc::default(), shutdown.clone()));
+        let proxy = Arc::new(Proxy::new(peers.clone(), Arc::default(), proxies, shutdown.clone()));
         let secure = Door::new(true, shutdown.clone()).unwrap();
         let certificates = secure.tls.as_ref().unwrap().0.clone();
         let doors = [(http_address, Door::new(false, shutdown.clone()).unwrap()), (https_address, secure)];
@@ -160,6 +164,7 @@ fn echo(name: &'static str, mut request: Request<Incoming>) -> Response<BoxBody<
     let status = request.headers().get("echo-status").map_or(&b"200"[..], HeaderValue::as_bytes);
     let mut response = Response::builder().status(status).header("served-by", name);
     let headers = response.headers_mut().unwrap();
+    headers.extend(request.headers().get("echo-cookie").map(|cookie| (http::header::SET_COOKIE, cookie.clone())));
     let target = request.uri().path_and_query().unwrap().as_str();
     headers.insert("seen-target", target.parse().unwrap());
     if let Some(authority) = request.uri().authority() {

@@ -184,7 +184,8 @@ pub const CASES: &[Case] = &[
             expected: "
                 POST a/ x-user=root x_user=root => one seen-x-original-method=POST x-user= x_user=
                 GET a/x echo-status=401 => 302 <location=*
-                GET a/ echo-status=403 => 403
+                GET a/x echo-status=401 echo-cookie=state => 302 <set-cookie=state
+                GET a/ echo-status=403 echo-cookie=state => 403 <set-cookie=
                 GET a/ echo-status=302 => 500
                 GET b/ => 500
                 GET c/ => 500",

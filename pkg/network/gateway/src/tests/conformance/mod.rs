@@ -6,6 +6,7 @@ mod annotations;
 mod filters;
 mod gateways;
 mod grpc;
+mod guards;
 mod ingresses;
 mod listeners;
 mod matching;
@@ -46,7 +47,7 @@ macro_rules! topics {
     };
 }
 
-topics!(gateways, listeners, references, routes, matching, filters, grpc, ingresses, annotations; addresses);
+topics!(gateways, listeners, references, routes, matching, filters, grpc, ingresses, annotations, guards; addresses);
 
 async fn run(cases: &[Case], has_pool: bool) {
     for case in cases {

@@ -200,6 +200,7 @@ impl World {
     /// GET / => 404
     /// 100 GET / => one=70 two=30
     /// received two=1
+    /// event web RouteClosed
     /// closed 8080
     /// ```
     pub async fn expect(&self, lines: &str) -> Result<(), String> {
@@ -258,6 +259,11 @@ impl World {
         if let Some(port) = line.strip_prefix("closed ") {
             let address = (Ipv4Addr::LOCALHOST, self.port(port.parse().unwrap()));
             return TcpStream::connect(address).await.map_or(Ok(()), |_| Err("it is open".to_owned()));
+        }
+        if let Some((name, reason)) = line.strip_prefix("event ").and_then(|event| event.split_once(' ')) {
+            let is_wanted = |event: &Value| event["involvedObject"]["name"] == name && event["reason"] == reason;
+            self.api.wait_until(|api| api.has_written(is_wanted)).await;
+            return Ok(());
         }
         let (request, expected) = line.split_once(" => ").unwrap();
         if let Some((count, request)) = request.split_once(' ').filter(|(count, _)| count.parse::<u32>().is_ok()) {

@@ -1,0 +1,48 @@
+//! The flags for proxies and tunnels in front of the gateway.
+
+use clap::Args;
+use http::HeaderName;
+use ipnet::IpNet;
+use join::protocol::SharedSettings;
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Proxies in front of Ingresses and Gateways")]
+pub struct TrustedProxyOptions {
+    /// Addresses or CIDRs of HTTP proxies and tunnels, the same on every server. Their X-Forwarded-For, -Proto, -Host and
+    /// -Port count for address lists, redirects and backends
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
+    pub trusted_proxies: Vec<IpNet>,
+    /// Header in which these proxies name the client, such as X-Real-IP, CF-Connecting-IP or Forwarded [default:
+    /// X-Forwarded-For]
+    #[arg(long, value_name = "NAME", requires = "trusted_proxies")]
+    pub trusted_proxy_header: Option<HeaderName>,
+    /// Addresses or CIDRs of proxies that begin every connection with the PROXY protocol, version 1 or 2; the same on
+    /// every server
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
+    pub proxy_protocol_from: Vec<IpNet>,
+}
+
+impl TrustedProxyOptions {
+    pub fn for_gateway(&self) -> gateway::TrustedProxies {
+        let usual = gateway::TrustedProxies::default();
+        gateway::TrustedProxies {
+            by_headers: self.trusted_proxies.clone(),
+            client_header: self.trusted_proxy_header.clone().unwrap_or(usual.client_header),
+            by_protocol: self.proxy_protocol_from.clone(),
+        }
+    }
+
+    /// The values that should be the same on all servers.
+    pub fn settings(&self) -> SharedSettings {
+        let shown = |ranges| format!("{:?}", IpNet::aggregate(ranges));
+        SharedSettings::from([
+            ("--trusted-proxies".to_owned(), shown(&self.trusted_proxies)),
+            ("--trusted-proxy-header".to_owned(), self.for_gateway().client_header.to_string()),
+            ("--proxy-protocol-from".to_owned(), shown(&self.proxy_protocol_from)),
+        ])
+    }
+}
+
+fn parse_range(text: &str) -> Result<IpNet, &'static str> {
+    gateway::parse_range(text.trim()).ok_or("not an address or a CIDR such as 192.0.2.0/28")
+}

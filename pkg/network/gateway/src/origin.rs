@@ -1,0 +1,36 @@
+//! Where a request came from.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::HeaderValue;
+
+use crate::site::Site;
+
+/// The client's connection. Behind a trusted proxy, this is its connection to that proxy.
+#[derive(Clone, Debug)]
+pub struct Origin {
+    /// Never an IPv4-mapped address.
+    pub client: IpAddr,
+    /// A proxy has said that it cannot name the client, so `client` is the proxy's address.
+    pub is_anonymous: bool,
+    pub is_tls: bool,
+    pub port: u16,
+    /// The host that the client has asked a trusted proxy for. It never chooses a route.
+    pub forwarded_host: Option<HeaderValue>,
+    /// Where the gateway has accepted the connection.
+    pub site: Site,
+    /// The host that the gateway was asked for in the TLS handshake.
+    pub server_name: Option<Arc<str>>,
+}
+
+impl Origin {
+    pub fn new(peer: IpAddr, site: Site, is_tls: bool) -> Self {
+        let client = peer.to_canonical();
+        Self { client, is_anonymous: false, is_tls, port: site.port, forwarded_host: None, site, server_name: None }
+    }
+
+    pub fn scheme(&self) -> &'static str {
+        if self.is_tls { "https" } else { "http" }
+    }
+}
