@@ -37,6 +37,13 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditio
         shutdown.spawn(proxy::remove_rules());
         return;
     }
+    let local = virtual_ip::LocalConfig {
+        informers: informers.clone(),
+        node_name: node.name.clone(),
+        node_address: *node.ips.primary(),
+        peers: node.peers.clone(),
+    };
+    shutdown.spawn(virtual_ip::run_local(local, shutdown.clone()));
     let config = proxy::Config {
         informers,
         peers: node.peers.clone(),

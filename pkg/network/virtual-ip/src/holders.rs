@@ -12,11 +12,13 @@ use tokio::sync::Notify;
 use crate::AddressRange;
 use crate::schedule::Answers;
 
+const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
+
 /// The fields of a Service that are read here.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-struct Service {
-    metadata: Metadata,
+pub struct Service {
+    pub metadata: Metadata,
     status: ServiceStatus,
 }
 
@@ -37,9 +39,9 @@ struct Definition {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Metadata {
-    name: String,
-    namespace: String,
+pub struct Metadata {
+    pub name: String,
+    pub namespace: String,
     resource_version: String,
 }
 
@@ -47,6 +49,16 @@ struct Metadata {
 #[serde(rename_all = "camelCase", default)]
 struct ServiceStatus {
     load_balancer: LoadBalancer,
+    #[serde(deserialize_with = "null_as_empty")]
+    conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    #[serde(rename = "type")]
+    kind: String,
+    message: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -73,14 +85,25 @@ client::cached!(Service, "", "v1", "services", at metadata);
 client::cached!(Gateway, "gateway.networking.k8s.io", "v1", "gateways", at metadata);
 client::cached!(Definition, "apiextensions.k8s.io", "v1", "customresourcedefinitions", at metadata);
 
-/// An object with addresses in its status.
+impl Service {
+    /// The addresses that a node with a pod answers for. A server of an earlier version may have replaced the addresses
+    /// and left the condition, so both must agree.
+    pub fn local_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let conditions = self.status.conditions.iter().filter(|condition| condition.kind == ANNOUNCED_LOCALLY);
+        let named = conditions.flat_map(|condition| condition.message.split(','));
+        let given = &self.status.load_balancer.ingress;
+        named.filter(|text| given.iter().any(|address| address.ip == *text)).filter_map(|text| text.parse().ok())
+    }
+}
+
+/// An object with addresses in its status that a server answers for.
 trait Holder: client::Cached {
     fn addresses(&self) -> &[Address];
 }
 
 impl Holder for Service {
     fn addresses(&self) -> &[Address] {
-        &self.status.load_balancer.ingress
+        if self.local_addresses().next().is_some() { &[] } else { &self.status.load_balancer.ingress }
     }
 }
 

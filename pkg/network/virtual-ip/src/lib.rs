@@ -8,6 +8,8 @@
 //! - Addresses of Services are on no interface. The holder answers the questions about them, and the rules of the node's
 //!   proxy take the packets. So they pass on while the process restarts.
 //!
+//! The exception is in `local`: a node with a pod answers for a Service with the traffic policy `Local`.
+//!
 //! It must not know the store, nor who gets an address of the pool. Start reading at `election` (pure: who the holder
 //! is), then `speaker` (the loop), `schedule` (pure: when to tell the neighbours) and `neighbours` (the packets).
 
@@ -17,6 +19,7 @@ mod handover;
 mod heard;
 mod heartbeat;
 mod holders;
+mod local;
 mod ndp;
 mod neighbours;
 mod office;
@@ -39,6 +42,7 @@ use crate::election::Election;
 pub use crate::heartbeat::Fitness;
 use crate::heartbeat::Heartbeat;
 use crate::holders::Holders;
+pub use crate::local::{LocalConfig, run_local};
 use crate::neighbours::Neighbours;
 use crate::office::Office;
 pub use crate::place::find_link;

@@ -102,7 +102,7 @@ impl<'a> Office<'a> {
 
     async fn take(&mut self, address: IpAddr) {
         let Some(&answers) = self.wanted.get(&address) else { return };
-        tracing::info!(%address, interface = self.link.name, "this server has a virtual address");
+        tracing::info!(%address, interface = self.link.name, "this machine has a virtual address");
         if answers == Answers::Kernel {
             self.lend(address, LIFETIME).await;
         } else if let Err(error) = self.neighbours.listen_for(address) {
@@ -144,6 +144,11 @@ impl<'a> Office<'a> {
             let user = if election.has_leader() { User::Stranger } else { User::Leader };
             return self.defer(address, user, heard).await;
         }
+        self.respond(heard, is_peer).await;
+    }
+
+    /// Answers a question about an address, or contradicts a claim to one.
+    pub async fn respond(&mut self, heard: &Heard, is_peer: bool) {
         match self.schedule.react(heard, Instant::now()) {
             None => {}
             Some(Reaction::Answer(address)) => {

@@ -28,6 +28,13 @@ pub async fn find_link(netlink: &Netlink, address: IpAddr, interface: Option<&st
     }
 }
 
+/// Returns the interface whose network contains the address, or else the one with the node's own address.
+pub async fn find_link_of_node(netlink: &Netlink, address: IpAddr, node: IpAddr) -> Result<Link, Error> {
+    let all = netlink.all_addresses().await?;
+    let index = choose(&all, address).or_else(|| Some(all.iter().find(|one| one.net.addr() == node)?.link));
+    netlink.link(index.ok_or(Error::NoLink(address))?).await?.ok_or(Error::NoLink(address))
+}
+
 /// An IPv4 and an IPv6 address at which neighbours on the link reach this machine. Virtual ones have no network.
 pub async fn own_addresses(netlink: &Netlink, link: &Link) -> Result<[Option<IpAddr>; 2], Error> {
     let all = netlink.all_addresses().await?;

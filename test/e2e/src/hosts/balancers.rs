@@ -26,6 +26,22 @@ metadata: {name: web}
 spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
 ";
 
+/// With `externalTrafficPolicy: Local`, the pod's node answers for an address from the pool.
+pub fn follow_a_pod() -> anyhow::Result<()> {
+    const CHOSEN: &str = "172.30.8.210";
+    explained(hosts(1, 1)?, |hosts| {
+        start(hosts, 1, &format!(" --load-balancer-addresses {CHOSEN}"))?;
+        let k = hosts[0].kubectl()?;
+        let local = WEB.replace("{type:", &format!("{{externalTrafficPolicy: Local, loadBalancerIP: {CHOSEN}, type:"));
+        for node in ["agent-1", "server-1"] {
+            k.apply(&local.replace("agent-1", node))?;
+            step(node, || sees_the_client(CHOSEN))?;
+            k.run("delete pod web")?;
+        }
+        Ok(())
+    })
+}
+
 pub fn serve() -> anyhow::Result<()> {
     explained(hosts(1, 2)?, |hosts| {
         start(hosts, 1, "")?;
@@ -93,8 +109,12 @@ fn every_node(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
 fn local_traffic(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     k.run("patch service web --type=merge -p '{\"spec\":{\"externalTrafficPolicy\":\"Local\"}}'")?;
     has_addresses(k, "web", &hosts[1..2])?;
+    sees_the_client(&hosts[1].address)
+}
+
+fn sees_the_client(address: &str) -> anyhow::Result<()> {
     eventually(LIMIT, || {
-        let seen = client_address(&shell(&format!("curl -sS -m 5 http://{}/client", hosts[1].address))?);
+        let seen = client_address(&shell(&format!("curl -sS -m 5 http://{address}/client"))?);
         ensure!(seen == GATEWAY, "the pod sees {seen:?}, not {GATEWAY}");
         Ok(())
     })

@@ -58,6 +58,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("hosts_do_not_disturb_each_other", apart),
     ("nodes_keep_serving", super::serving::goes_on),
     ("nodes_are_load_balancers", balancers::serve),
+    ("a_chosen_address_follows_its_pod", balancers::follow_a_pod),
     ("servers_without_nodes_reach_pods", joining::servers_without_nodes),
     ("one_server_and_two_agents", together::one_server_two_agents),
     ("host_gateway_routes_between_nodes", together::one_server_two_agents_by_host_gateway),

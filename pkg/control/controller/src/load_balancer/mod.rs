@@ -14,14 +14,17 @@ mod service;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Change, EventType, Index, Scope, Store, WorkQueue};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
+use tokio::time::Instant;
 
 use self::gateway::Reach;
 use self::gateways::Gateways;
@@ -37,6 +40,8 @@ use crate::skeleton::{Context, Error, SyncResult, Tasks, each, ignore_not_found}
 pub const NAME: &str = "service-lb-controller";
 /// The field manager by which a status of this controller is recognized.
 const MANAGER: &str = "servicelb";
+/// Events expire after an hour, but their causes stay.
+const REPEAT_AFTER: Duration = Duration::from_mins(30);
 
 #[derive(Clone, Debug, Default)]
 pub struct LoadBalancerSettings {
@@ -59,8 +64,8 @@ struct Controller {
     gateways: Option<Gateways>,
     slices: Index<EndpointSlice>,
     settings: LoadBalancerSettings,
-    /// The last Event about each object without all of its ports, by UID.
-    reported: Mutex<HashMap<String, String>>,
+    /// When each Event is due again, by the UID of its object and its message.
+    reported: Mutex<HashMap<(String, String), Instant>>,
     context: Context,
 }
 
@@ -144,7 +149,7 @@ impl Controller {
         let written = each(changed.map(|assignment| self.write(assignment)).collect()).await;
         let moved = plan.reaches.iter().filter(|reach| reach.is_new());
         written.and(each(moved.map(|reach| self.write_gateway(reach)).collect()).await)?;
-        Ok(None)
+        Ok(self.reported.lock().values().min().map(|due| due.saturating_duration_since(Instant::now())))
     }
 
     fn oldest_ingress(&self) -> Option<Arc<Ingress>> {
@@ -161,7 +166,7 @@ impl Controller {
         ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
     }
 
-    /// Records an Event for each obstacle that was not there before.
+    /// Records an Event for each obstacle and ignored setting that is new or due again.
     fn report(&self, plan: &Plan, ingress: Option<&Ingress>) {
         let of_ingress = ingress.map(|ingress| ingress.metadata.reference("networking.k8s.io/v1", "Ingress"));
         let of_ingress = of_ingress.zip(plan.ingress_obstacle.as_ref());
@@ -172,25 +177,39 @@ impl Controller {
             let reference = reach.gateway.metadata.reference(&format!("{}/v1", gateway::GROUP), "Gateway");
             Some((reference, reach.obstacle.as_ref()?))
         });
+        let obstacles = of_services.chain(of_gateways).chain(of_ingress);
+        let obstacles = obstacles.map(|(reference, text)| (reference, "SyncLoadBalancerFailed", text.clone()));
+        let services = plan.assignments.iter().map(|assignment| &assignment.service);
+        let ignored = services.filter(|service| service.is_balanced()).flat_map(|service| {
+            let texts = service.ignored_settings().map(|why| format!("A setting has no effect: {why}"));
+            texts.map(|text| (service.metadata.reference("v1", "Service"), "AnnotationIgnored", text))
+        });
         let mut reported = self.reported.lock();
         let before = std::mem::take(&mut *reported);
-        for (reference, obstacle) in of_services.chain(of_gateways).chain(of_ingress) {
-            let uid = reference.uid.clone().unwrap_or_default();
-            if before.get(&uid) != Some(obstacle) {
-                self.context.recorder.event(&reference, EventType::Warning, "SyncLoadBalancerFailed", obstacle);
+        let now = Instant::now();
+        for (reference, reason, message) in obstacles.chain(ignored) {
+            let key = (reference.uid.clone().unwrap_or_default(), message);
+            let due = before.get(&key).copied().filter(|due| *due > now);
+            if due.is_none() {
+                self.context.recorder.event(&reference, EventType::Warning, reason, &key.1);
             }
-            reported.insert(uid, obstacle.clone());
+            reported.insert(key, due.unwrap_or(now + REPEAT_AFTER));
         }
     }
 
     /// Sets the addresses, if the Service still has the version that was planned for.
-    async fn write(&self, Assignment { service, addresses, .. }: &Assignment) -> Result<(), Error> {
+    async fn write(&self, assignment: &Assignment) -> Result<(), Error> {
+        let Assignment { service, addresses, .. } = assignment;
         let metadata = &service.metadata;
         let ingress: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip, "ipMode": "VIP" })).collect();
-        let patch = json!({
+        let mut patch = json!({
             "metadata": { "resourceVersion": metadata.resource_version },
             "status": { "loadBalancer": { "ingress": (!ingress.is_empty()).then_some(ingress) } },
         });
+        let announced = assignment.announced_locally();
+        if service.status.announced_locally() != announced.as_deref() {
+            patch["status"]["conditions"] = service.status.conditions_with(announced, Time(self.context.now())).into();
+        }
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
         let api: Api<k8s_openapi::api::core::v1::Service> =
             Api::namespaced(self.context.client.clone(), &metadata.namespace);

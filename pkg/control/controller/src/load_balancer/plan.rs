@@ -21,12 +21,21 @@ pub struct Assignment {
     pub addresses: Vec<IpAddr>,
     /// Why the Service does not get all nodes.
     pub obstacle: Option<String>,
+    /// Whether the addresses are from the pool.
+    pub is_pooled: bool,
 }
 
 impl Assignment {
     /// Whether the addresses differ from those in the status.
     pub fn is_new(&self) -> bool {
         !self.service.status.addresses().eq(self.addresses.iter().copied().map(Some))
+            || self.service.status.announced_locally() != self.announced_locally().as_deref()
+    }
+
+    /// The addresses that nodes with a pod must answer for, separated by commas.
+    pub fn announced_locally(&self) -> Option<String> {
+        let is_local = self.is_pooled && self.service.is_local() && !self.addresses.is_empty();
+        is_local.then(|| self.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
     }
 }
 
@@ -67,13 +76,14 @@ pub fn plan(
         }
         if is_pooled(&service, settings) {
             let (addresses, obstacle) = pool.take(&service.claim());
-            assignments.push(Assignment { service, addresses, obstacle });
+            assignments.push(Assignment { service, addresses, obstacle, is_pooled: true });
         } else if service.is_balanced() {
             let (free, obstacle) = ports.take(&service, &balancers);
             let addresses = addresses(&service, &free, &places);
-            assignments.push(Assignment { service, addresses, obstacle });
+            let obstacle = obstacle.or_else(|| find_unmet_choice(&service, &free, settings));
+            assignments.push(Assignment { service, addresses, obstacle, is_pooled: false });
         } else if service.spec.kind != "LoadBalancer" {
-            assignments.push(Assignment { service, addresses: Vec::new(), obstacle: None });
+            assignments.push(Assignment { service, addresses: Vec::new(), obstacle: None, is_pooled: false });
         }
     }
     if let Some(youngest) = ingress {
@@ -84,10 +94,25 @@ pub fn plan(
     Plan { assignments, reaches, ingress_obstacle }
 }
 
-/// Whether the Service gets addresses of its own. Only a node with a pod can serve local traffic, and the node that
-/// announces the pool may have none.
+/// Whether the Service gets addresses of its own. One with local traffic must choose them, since its pods may run on
+/// nodes outside of the pool's network.
 fn is_pooled(service: &Service, settings: &LoadBalancerSettings) -> bool {
-    !settings.pool.is_empty() && service.is_balanced() && !service.is_local()
+    let is_in_pool =
+        |text: &&str| text.parse().is_ok_and(|ip: IpAddr| settings.pool.iter().any(|range| range.contains(&ip)));
+    !settings.pool.is_empty()
+        && service.is_balanced()
+        && (!service.is_local() || service.chosen().iter().any(is_in_pool))
+}
+
+/// Says why a Service on the ports of `hosts` does not get an address that it has chosen.
+fn find_unmet_choice(service: &Service, hosts: &[&Host], settings: &LoadBalancerSettings) -> Option<String> {
+    let is_of_node = |text: &str| text.parse().is_ok_and(|ip| hosts.iter().any(|host| host.public().contains(&ip)));
+    let chosen = service.chosen().into_iter().find(|text| !is_of_node(text))?;
+    let reason = match settings.pool.is_empty() {
+        true => "needs a pool (--load-balancer-addresses)",
+        false => "is not in the pool of load balancer addresses",
+    };
+    Some(format!("the chosen address {chosen} {reason}, so the Service gets the addresses of nodes"))
 }
 
 /// The ports of all nodes.

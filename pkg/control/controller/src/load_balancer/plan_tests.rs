@@ -245,12 +245,47 @@ fn only_services_with_local_traffic_share_the_nodes_if_there_is_a_pool() {
 }
 
 #[test]
+fn a_chosen_address_is_given_or_explained() {
+    let pool = vec!["192.0.2.100".parse().unwrap()..="192.0.2.110".parse().unwrap()];
+    for (pool, chosen, given, obstacle) in [
+        (pool.clone(), "192.0.2.105", "192.0.2.105", None),
+        (pool, "192.0.2.9", "10.0.0.1", Some("is not in the pool")),
+        (Vec::new(), "192.0.2.105", "10.0.0.1", Some("needs a pool")),
+        (Vec::new(), "10.0.0.1", "10.0.0.1", None),
+    ] {
+        let local = service("s", 0, &json!({ "externalTrafficPolicy": "Local", "loadBalancerIP": chosen }));
+        let services = vec![Arc::new(serde_json::from_value(local).unwrap())];
+        let settings = LoadBalancerSettings { pool, ..LoadBalancerSettings::default() };
+        let plan = plan(services, Vec::new(), None, &hosts(vec![node(1)]), &settings, |_| ["n1".to_owned()].into());
+        let found = &plan.assignments[0];
+        assert_eq!(found.addresses[0].to_string(), given);
+        assert_eq!(found.announced_locally().is_some(), given == "192.0.2.105");
+        assert_eq!(found.obstacle.as_ref().map(|text| text.contains(obstacle.unwrap())), obstacle.map(|_| true));
+    }
+}
+
+#[test]
+fn settings_of_other_load_balancers_are_named() {
+    let mut annotated = service("s", 0, &json!({ "loadBalancerIP": "192.0.2.1" }));
+    annotated["metadata"]["annotations"] = json!({
+        "metallb.io/address-pool": "a", "metallb.io/ip-allocated-from-pool": "a", "kube-vip.io/loadbalancerIPs": "192.0.2.2",
+    });
+    let annotated: Service = serde_json::from_value(annotated).unwrap();
+    let expected = [
+        "the load balancer does not implement the annotation metallb.io/address-pool",
+        "kube-vip.io/loadbalancerIPs chooses other addresses than spec.loadBalancerIP, and comes first",
+    ];
+    assert_eq!(Vec::from_iter(annotated.ignored_settings()), expected);
+}
+
+#[test]
 fn only_other_addresses_are_written() {
     for (current, is_new) in [(&["10.0.0.1"][..], false), (&["10.0.0.2"], true), (&[], true), (&["10.0.0.1", ""], true)]
     {
         let service = having(service("s", 0, &json!({})), "servicelb", current);
         let service = Arc::new(serde_json::from_value(service).unwrap());
-        let assignment = Assignment { service, addresses: vec!["10.0.0.1".parse().unwrap()], obstacle: None };
+        let assignment =
+            Assignment { service, addresses: vec!["10.0.0.1".parse().unwrap()], obstacle: None, is_pooled: false };
         assert_eq!(assignment.is_new(), is_new, "{current:?}");
     }
 }

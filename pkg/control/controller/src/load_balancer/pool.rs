@@ -1,6 +1,6 @@
 //! Addresses that belong to one Gateway, or to Services that agree to share them, without I/O.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -31,6 +31,9 @@ pub struct Claim {
 pub struct Sharing {
     pub key: String,
     pub ports: Vec<HostPort>,
+    /// With the traffic policy `Local`, the namespace and the selector. As in MetalLB, they must be equal, because one
+    /// node answers for the address.
+    pub local_pods: Option<(String, BTreeMap<String, String>)>,
 }
 
 struct Owner {
@@ -119,6 +122,9 @@ impl<'a> Pool<'a> {
         let mut others = self.owners.get(address)?.iter().filter(|owner| owner.name != claim.owner);
         others.find_map(|other| match (&claim.sharing, &other.sharing) {
             (Some(own), Some(theirs)) if own.key == theirs.key => {
+                if own.local_pods != theirs.local_pods {
+                    return Some(format!("{}, which has other pods or another externalTrafficPolicy", other.name));
+                }
                 let port = own.ports.iter().find(|port| theirs.ports.contains(port))?;
                 Some(format!("{}, which also has the port {port}", other.name))
             }

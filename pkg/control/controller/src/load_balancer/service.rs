@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use client::ObjectKey;
 use families::Family;
 use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::MANAGER;
 use super::host::HostPort;
@@ -54,6 +56,7 @@ pub struct Spec {
     pub external_traffic_policy: String,
     pub ip_families: Vec<String>,
     pub ports: Vec<Port>,
+    pub selector: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -67,6 +70,8 @@ pub struct Port {
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
     pub load_balancer: Addresses,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub conditions: Vec<Value>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -87,6 +92,21 @@ const CHOSEN: [&str; 3] =
 
 /// MetalLB's annotations for the key of Services that share an address.
 const SHARING: [&str; 2] = ["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
+
+const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
+
+/// The starts of the annotations of other load balancers for own machines.
+const BALANCERS: [&str; 7] = [
+    "metallb.io/",
+    "metallb.universe.tf/",
+    "kube-vip.io/",
+    "svccontroller.k3s.cattle.io/",
+    "lbipam.cilium.io/",
+    "io.cilium/lb-ipam",
+    "purelb.io/",
+];
+/// The ends of those that these programs write themselves.
+const RECORDS: [&str; 4] = ["/ip-allocated-from-pool", "/vipHost", "/allocated-by", "/allocated-from"];
 
 client::cached!(Service, "", "v1", "services", at metadata);
 
@@ -118,6 +138,22 @@ impl Metadata {
 }
 
 impl Status {
+    /// The addresses that nodes with a pod answer for, separated by commas.
+    pub fn announced_locally(&self) -> Option<&str> {
+        self.conditions.iter().find(|condition| condition["type"] == ANNOUNCED_LOCALLY)?["message"].as_str()
+    }
+
+    /// All conditions, with another value for [`Self::announced_locally`].
+    pub fn conditions_with(&self, addresses: Option<String>, now: Time) -> Vec<Value> {
+        let own = addresses.map(|addresses| {
+            json!({
+                "type": ANNOUNCED_LOCALLY, "status": "True", "reason": "LocalTrafficPolicy",
+                "message": addresses, "lastTransitionTime": now,
+            })
+        });
+        self.conditions.iter().filter(|condition| condition["type"] != ANNOUNCED_LOCALLY).cloned().chain(own).collect()
+    }
+
     /// `None` stands for a host name.
     pub fn addresses(&self) -> impl Iterator<Item = Option<IpAddr>> + '_ {
         self.load_balancer.ingress.iter().map(|ingress| ingress.ip.parse().ok())
@@ -127,7 +163,9 @@ impl Status {
 impl Service {
     /// Whether the Service has load balancer addresses or may get some.
     pub fn matters(&self) -> bool {
-        self.spec.kind == "LoadBalancer" || !self.status.load_balancer.ingress.is_empty()
+        self.spec.kind == "LoadBalancer"
+            || self.status.announced_locally().is_some()
+            || !self.status.load_balancer.ingress.is_empty()
     }
 
     /// Whether the Service gets its addresses from this controller.
@@ -162,15 +200,41 @@ impl Service {
             has: self.status.addresses().flatten().collect(),
             chosen: self.chosen().into_iter().map(str::to_owned).collect(),
             families: families.collect(),
-            sharing: key.map(|key| Sharing { key: key.clone(), ports: self.ports().collect() }),
+            sharing: key.map(|key| Sharing {
+                key: key.clone(),
+                ports: self.ports().collect(),
+                local_pods: self.is_local().then(|| (self.metadata.namespace.clone(), self.spec.selector.clone())),
+            }),
         }
     }
 
     /// The addresses that the user chose; empty for any.
-    fn chosen(&self) -> Vec<&str> {
-        let annotation = CHOSEN.iter().find_map(|name| self.metadata.annotations.get(*name));
-        let chosen = annotation.unwrap_or(&self.spec.load_balancer_ip);
+    pub fn chosen(&self) -> Vec<&str> {
+        let (_, chosen) = self.choices().next().unwrap_or_default();
         chosen.split(',').map(str::trim).filter(|address| !address.is_empty()).collect()
+    }
+
+    /// The settings that choose addresses, with their values. The first one counts.
+    fn choices(&self) -> impl Iterator<Item = (&str, &str)> {
+        let annotated = CHOSEN.iter().filter_map(|name| Some((*name, self.metadata.annotations.get(*name)?.trim())));
+        annotated
+            .chain([("spec.loadBalancerIP", self.spec.load_balancer_ip.as_str())])
+            .filter(|(_, text)| !text.is_empty())
+    }
+
+    /// Describes each setting for a load balancer that has no effect.
+    pub fn ignored_settings(&self) -> impl Iterator<Item = String> {
+        let is_unknown = |key: &&String| {
+            BALANCERS.iter().any(|start| key.starts_with(start))
+                && !CHOSEN.iter().chain(&SHARING).chain(&RECORDS).any(|known| key.ends_with(known))
+        };
+        let unknown = self.metadata.annotations.keys().filter(is_unknown);
+        let (first, chosen) = self.choices().next().unwrap_or_default();
+        let overruled =
+            self.choices().filter(move |(_, text)| !chosen.split(',').any(|one| one == *text) && *text != chosen);
+        unknown.map(|key| format!("the load balancer does not implement the annotation {key}")).chain(
+            overruled.map(move |(name, _)| format!("{first} chooses other addresses than {name}, and comes first")),
+        )
     }
 
     pub fn ports(&self) -> impl Iterator<Item = HostPort> + '_ {
