@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use netlink::Netlink;
+use netlink::{Event, Netlink, Watch};
 
 use crate::Error;
 
@@ -21,4 +21,10 @@ pub async fn ensure(address: IpAddr) -> Result<(), Error> {
         netlink.add_labelled(loopback.index, address, LABEL).await
     };
     outcome.await.map_err(|source| Error::Address { address, source })
+}
+
+/// Reports changes of the loopback interface's addresses, which a restart of the machine's network may flush.
+pub fn watch() -> Result<Watch, Error> {
+    // The loopback interface is always the first.
+    Watch::open(|event| *event == Event::Address { index: 1 }).map_err(Error::Watch)
 }

@@ -4,45 +4,29 @@
 //! waits for itself, and both end with the timeout.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::RData;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UdpSocket};
 
+pub use crate::exchange::{Question, UDP_PAYLOAD};
 use crate::metrics;
+use crate::resolver::{self, Resolver};
 
-/// The timeouts for one resolver, for its part over TCP, and for all resolvers together.
-const TRY_LIMIT: Duration = Duration::from_secs(2);
-const TCP_LIMIT: Duration = Duration::from_secs(1);
-const LIMIT: Duration = Duration::from_secs(5);
 /// The longest time that a response is cached, and the size of the cache.
 const TTL_MAX: u32 = 30;
 const CACHE_MAX: usize = 10_000;
 /// The number of queries in flight.
 const IN_FLIGHT_MAX: usize = 1_000;
-/// The largest UDP payload that fits every path.
-pub const UDP_PAYLOAD: u16 = 1232;
 /// The same limit as in the C library.
 const RESOLVERS_MAX: usize = 3;
 const PORT: u16 = 53;
-
-/// A query, regardless of the client.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Question {
-    /// In lower case.
-    pub name: Name,
-    pub kind: RecordType,
-    /// The client wants DNSSEC records.
-    pub dnssec: bool,
-}
 
 type Outcome = Result<Arc<Message>, ResponseCode>;
 
@@ -56,8 +40,7 @@ struct Remembered {
 struct State {
     cache: HashMap<Question, Remembered>,
     in_flight: HashMap<Question, Shared<BoxFuture<'static, Outcome>>>,
-    resolvers: Arc<[SocketAddr]>,
-    read_at: Option<SystemTime>,
+    resolvers: Vec<Resolver>,
 }
 
 /// Forwards queries to the host's resolvers. Cheap to clone.
@@ -77,7 +60,7 @@ impl Forwarder {
 
     /// Uses only these resolvers.
     pub fn to(resolvers: &[SocketAddr]) -> Self {
-        let state = State { resolvers: resolvers.into(), ..State::default() };
+        let state = State { resolvers: resolvers.iter().copied().map(Resolver::new).collect(), ..State::default() };
         Self { resolv_conf: None, own: Arc::default(), state: Arc::new(Mutex::new(state)) }
     }
 
@@ -130,25 +113,30 @@ impl Forwarder {
         state.cache.insert(question, Remembered { message: message.clone(), since: now, until });
     }
 
-    /// The resolvers currently named in the host's configuration, which is read again only when it changes.
-    fn resolvers(&self, state: &mut State) -> Arc<[SocketAddr]> {
-        let Some(path) = &self.resolv_conf else { return state.resolvers.clone() };
-        let changed = std::fs::metadata(path.as_path()).and_then(|m| m.modified()).ok();
-        if state.read_at.is_none() || changed != state.read_at {
-            state.read_at = changed;
-            state.resolvers = read_resolvers(path, &self.own);
+    /// The resolvers that the host's configuration names now. The file's time would not show every change: a link may lead
+    /// to another file of the same age, and an interface may get another number.
+    fn resolvers(&self, state: &mut State) -> Vec<Resolver> {
+        let named = self.resolv_conf.as_ref().map(|path| read_resolvers(path, &self.own));
+        if let Some(named) =
+            named.filter(|named| !state.resolvers.iter().map(Resolver::address).eq(named.iter().copied()))
+        {
+            let known = |address| state.resolvers.iter().find(|resolver| resolver.address() == address).cloned();
+            state.resolvers =
+                named.into_iter().map(|address| known(address).unwrap_or_else(|| Resolver::new(address))).collect();
+            // Those of a VPN know other names.
+            state.cache.clear();
         }
         state.resolvers.clone()
     }
 }
 
-fn read_resolvers(path: &Path, own: &[IpAddr]) -> Arc<[SocketAddr]> {
+fn read_resolvers(path: &Path, own: &[IpAddr]) -> Vec<SocketAddr> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let resolvers = parse_resolvers(&text, own, index_of);
-    if resolvers.is_empty() {
+    if resolvers.is_empty() && client::should_log("no resolver") {
         tracing::warn!(file = %path.display(), "no resolver configured; pods can resolve only names of the cluster");
     }
-    resolvers.into()
+    resolvers
 }
 
 /// The number of a network interface.
@@ -206,84 +194,8 @@ fn aged(known: &Remembered, now: Instant) -> Arc<Message> {
     Arc::new(message)
 }
 
-async fn ask_all(resolvers: Arc<[SocketAddr]>, question: Question) -> Outcome {
-    let asking = async {
-        let mut last = Err(ResponseCode::ServFail);
-        // Two rounds: a datagram may get lost, and some resolvers do not support EDNS.
-        let with = |edns: bool| resolvers.iter().map(move |resolver| (resolver, edns));
-        for (resolver, edns) in with(true).chain(with(false)) {
-            match tokio::time::timeout(TRY_LIMIT, ask(*resolver, &question, edns)).await {
-                Ok(Ok(message)) if is_refusal(message.metadata.response_code) => last = Ok(Arc::new(message)),
-                Ok(Ok(message)) => return Ok(Arc::new(message)),
-                Ok(Err(error)) => tracing::debug!(%resolver, name = %question.name, %error, "no answer"),
-                Err(_) => tracing::debug!(%resolver, name = %question.name, "no response in time"),
-            }
-        }
-        last
-    };
-    tokio::time::timeout(LIMIT, asking).await.unwrap_or(Err(ResponseCode::ServFail))
-}
-
-/// Whether another resolver might know the answer; the C library also continues after these codes.
-fn is_refusal(code: ResponseCode) -> bool {
-    matches!(code, ResponseCode::ServFail | ResponseCode::Refused | ResponseCode::NotImp | ResponseCode::FormErr)
-}
-
-async fn ask(resolver: SocketAddr, question: &Question, edns: bool) -> std::io::Result<Message> {
-    let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Query);
-    message.metadata.recursion_desired = true;
-    message.add_query(Query::query(question.name.clone(), question.kind));
-    if edns {
-        let mut edns = Edns::new();
-        edns.set_max_payload(UDP_PAYLOAD).set_dnssec_ok(question.dnssec);
-        message.set_edns(edns);
-    }
-    let bytes = message.to_vec().map_err(std::io::Error::other)?;
-    let answer = ask_udp(resolver, &bytes, &message).await?;
-    if !answer.metadata.truncation {
-        return Ok(answer);
-    }
-    // If TCP is blocked, a truncated answer is better than none.
-    let whole = tokio::time::timeout(TCP_LIMIT, ask_tcp(resolver, &bytes, &message)).await;
-    Ok(whole.ok().and_then(Result::ok).unwrap_or(answer))
-}
-
-async fn ask_udp(resolver: SocketAddr, bytes: &[u8], asked: &Message) -> std::io::Result<Message> {
-    let any: IpAddr = if resolver.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    // A separate socket, and so a random port, for each query makes forged responses harder.
-    let socket = UdpSocket::bind((any, 0)).await?;
-    socket.connect(resolver).await?;
-    socket.send(bytes).await?;
-    let mut buffer = [0; 4096];
-    loop {
-        let size = socket.recv(&mut buffer).await?;
-        if let Ok(answer) = Message::from_vec(&buffer[..size])
-            && answers(&answer, asked)
-        {
-            return Ok(answer);
-        }
-    }
-}
-
-async fn ask_tcp(resolver: SocketAddr, bytes: &[u8], asked: &Message) -> std::io::Result<Message> {
-    let mut stream = TcpStream::connect(resolver).await?;
-    let length = u16::try_from(bytes.len()).map_err(std::io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes(), bytes].concat()).await?;
-    let mut answer = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut answer).await?;
-    let answer = Message::from_vec(&answer).map_err(std::io::Error::other)?;
-    if answers(&answer, asked) { Ok(answer) } else { Err(std::io::ErrorKind::InvalidData.into()) }
-}
-
-fn answers(answer: &Message, asked: &Message) -> bool {
-    let same = |a: &Query, b: &Query| a.name == b.name && a.query_type == b.query_type && a.query_class == DNSClass::IN;
-    let belongs = match (&answer.queries[..], &asked.queries[..]) {
-        ([a], [b]) => same(a, b),
-        // A resolver that could not parse the query does not repeat it.
-        ([], _) => answer.metadata.response_code == ResponseCode::FormErr,
-        _ => false,
-    };
-    answer.metadata.message_type == MessageType::Response && answer.metadata.id == asked.metadata.id && belongs
+async fn ask_all(resolvers: Vec<Resolver>, question: Question) -> Outcome {
+    resolver::ask_all(resolvers, &question).await.map(Arc::new).ok_or(ResponseCode::ServFail)
 }
 
 #[cfg(test)]

@@ -13,10 +13,12 @@ mod clients;
 mod cluster;
 mod corefile;
 pub mod custom;
+mod exchange;
 pub mod forward;
 pub mod listener;
 mod metrics;
 mod nodes;
+mod resolver;
 pub mod server;
 pub mod service;
 mod sync;
@@ -76,6 +78,8 @@ pub enum Error {
     Address { address: IpAddr, source: netlink::Error },
     #[error("listening on {address} failed: {source}")]
     Listen { address: SocketAddr, source: std::io::Error },
+    #[error("watching the loopback interface failed: {0}")]
+    Watch(netlink::Error),
     #[error(transparent)]
     Rules(#[from] nft::Error),
 }

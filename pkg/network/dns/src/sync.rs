@@ -38,6 +38,7 @@ pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
     let cluster = Watched::new(&config.informers, nodes.store());
     let (mut changes, mut unreachable) = (nodes.subscribe(), config.peers.subscribe());
     let mut dns = Dns::new(config, cluster.clone(), nodes.clone(), shutdown)?;
+    let mut loopback = address::watch()?;
     let server = dns.server.clone();
     let _customized =
         config.informers.get::<ConfigMap>(Scope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
@@ -54,6 +55,7 @@ pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
             () = nodes.synced(), if !has_nodes => has_nodes = true,
             Some(change) = changes.next() => has_news = Node::differs(&change),
             Ok(()) = unreachable.changed() => {}
+            Some(_) = loopback.next() => {}
             () = dns.watch.removed() => dns.applied.clear(),
             // Until the server knows the names, the stand-ins give better answers.
             () = tokio::time::sleep_until(next_beat), if has_names && has_nodes && dns.has_stand_ins() => {

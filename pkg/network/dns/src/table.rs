@@ -128,3 +128,10 @@ impl StandIns {
 fn list(items: &[impl ToString]) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
+
+/// A table with every kind of rule that DNS cannot do without, to try nft and the kernel.
+pub fn trial_script(pods: IpNet) -> String {
+    let address = |position| families::address_at(&pods, position);
+    let stand_ins = StandIns { own: address(1), others: vec![address(2), address(3)], clients: vec![pods] };
+    Table { address: address(4), stand_ins: Some(stand_ins) }.to_script(false)
+}

@@ -368,7 +368,9 @@ async fn a_loop_ends() {
     tokio::spawn(async move {
         let mut buffer = [0; 1500];
         while let Ok((size, _)) = relay.recv_from(&mut buffer).await {
-            count.fetch_add(1, Ordering::SeqCst);
+            // Probes repeat the query, but always with EDNS.
+            let is_last_try = Message::from_vec(&buffer[..size]).unwrap().edns.is_none();
+            count.fetch_add(is_last_try.into(), Ordering::SeqCst);
             let back = UdpSocket::bind("127.0.0.1:0").await.unwrap();
             back.send_to(&buffer[..size], server).await.unwrap();
         }
@@ -378,7 +380,7 @@ async fn a_loop_ends() {
     let mut buffer = [0; 1500];
     let size = tokio::time::timeout(Duration::from_secs(10), socket.recv(&mut buffer)).await.unwrap().unwrap();
     assert_eq!(Message::from_vec(&buffer[..size]).unwrap().metadata.response_code, ResponseCode::ServFail);
-    assert!(asked.load(Ordering::SeqCst) <= 2, "one a try");
+    assert!(asked.load(Ordering::SeqCst) <= 1, "the returning queries start no further tries");
 }
 
 #[tokio::test]
