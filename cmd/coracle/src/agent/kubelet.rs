@@ -42,7 +42,7 @@ pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::
     config.node_shutdown = grace.map(|grace| kubelet::shutdown::Settings { grace, switch, logind: true });
     if let Some(file) = &options.resolv_conf {
         config.resolv_conf =
-            kubelet::ResolvConf::read(file).with_context(|| format!("--resolv-conf {}", file.display()))?;
+            kubelet::ResolvConfSource::file(file).with_context(|| format!("--resolv-conf {}", file.display()))?;
     }
     config.secrets = kubelet::config::Secrets { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
     config.max_pods = options.resources.max_pods;

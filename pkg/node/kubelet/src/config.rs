@@ -16,7 +16,7 @@ pub use crate::logs::rotate::LogLimits;
 use crate::pod_network::PodNetwork;
 pub use crate::pressure::Eviction;
 pub use crate::reservations::{Reservations, Reserved};
-use crate::resolv_conf::ResolvConf;
+use crate::resolv_conf::ResolvConfSource;
 use crate::shutdown;
 pub use crate::sysctls::SysctlPattern;
 pub use crate::thresholds::{Amount, PerSignal, ThresholdError, Thresholds};
@@ -90,7 +90,7 @@ pub struct Config {
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     /// The node's own resolver settings, for pods that use them and for the search domains of cluster DNS.
-    pub resolv_conf: ResolvConf,
+    pub resolv_conf: ResolvConfSource,
     pub node_labels: BTreeMap<String, String>,
     /// The taints set at registration; later changes are up to the cluster.
     pub node_taints: Vec<Taint>,
@@ -189,7 +189,7 @@ impl Config {
             static_pods_dir: None,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
-            resolv_conf: ResolvConf::of_node(),
+            resolv_conf: ResolvConfSource::Node,
             node_labels: BTreeMap::new(),
             node_taints: Vec::new(),
             max_pods: 110,
@@ -215,7 +215,7 @@ impl Config {
     #[cfg(test)]
     pub(crate) fn for_tests() -> Self {
         let mut config = Self::new("node-1", PathBuf::from("/nonexistent"), Runtime::Endpoint("/nonexistent".into()));
-        config.resolv_conf = ResolvConf::default();
+        config.resolv_conf = ResolvConfSource::Fixed(Default::default());
         config.node_ips = vec![IpAddr::from([192, 0, 2, 1])];
         config
     }

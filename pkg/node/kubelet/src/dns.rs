@@ -21,7 +21,7 @@ pub fn pod_dns(pod: &Pod, config: &Config) -> v1::DnsConfig {
     let mut dns = match policy {
         "None" => ResolvConf::default(),
         _ if cluster => cluster_dns(pod, config),
-        _ => config.resolv_conf.clone(),
+        _ => config.resolv_conf.read(),
     };
     if let Some(extra) = &spec.dns_config {
         append_new(&mut dns.servers, extra.nameservers.iter().flatten().cloned());
@@ -39,7 +39,7 @@ pub fn pod_dns(pod: &Pod, config: &Config) -> v1::DnsConfig {
 fn cluster_dns(pod: &Pod, config: &Config) -> ResolvConf {
     let domain = &config.cluster_domain;
     let mut searches = vec![format!("{}.svc.{domain}", pod.namespace()), format!("svc.{domain}"), domain.clone()];
-    append_new(&mut searches, config.resolv_conf.searches.iter().cloned());
+    append_new(&mut searches, config.resolv_conf.read().searches.into_iter());
     let servers = config.cluster_dns.iter().map(ToString::to_string).collect();
     ResolvConf { servers, searches, options: vec!["ndots:5".to_owned()] }
 }
@@ -108,7 +108,8 @@ mod tests {
     fn dns(spec: serde_json::Value) -> v1::DnsConfig {
         let mut config = Config::for_tests();
         config.cluster_dns = vec!["10.43.0.10".parse().expect("an address")];
-        config.resolv_conf = ResolvConf::parse("nameserver 9.9.9.9\nsearch corp.example # x\noptions rotate\n");
+        let of_node = ResolvConf::parse("nameserver 9.9.9.9\nsearch corp.example # x\noptions rotate\n");
+        config.resolv_conf = crate::resolv_conf::ResolvConfSource::Fixed(of_node);
         let pod = json!({"metadata": {"name": "p", "namespace": "n"}, "spec": spec});
         pod_dns(&serde_json::from_value(pod).expect("a pod"), &config)
     }

@@ -64,7 +64,7 @@ use kubelet_volumes::volumes;
 
 pub use config::{Config, Runtime, Server, Timings};
 pub use kubelet_images::{containerd, pause};
-pub use resolv_conf::ResolvConf;
+pub use resolv_conf::ResolvConfSource;
 
 /// The reason why the kubelet cannot start.
 #[derive(Debug, thiserror::Error)]

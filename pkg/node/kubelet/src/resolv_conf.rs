@@ -1,5 +1,7 @@
 //! The resolver settings of a node or a pod.
 
+use std::path::{Path, PathBuf};
+
 /// A parsed resolv.conf.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResolvConf {
@@ -28,18 +30,52 @@ impl ResolvConf {
         parsed
     }
 
-    /// Reads the file that the user has named.
-    pub fn read(path: &std::path::Path) -> std::io::Result<Self> {
+    fn read(path: impl AsRef<Path>) -> std::io::Result<Self> {
         std::fs::read_to_string(path).map(|text| Self::parse(&text))
     }
+}
 
+/// Where the node's settings are. As in Kubernetes, each new pod gets the present ones.
+#[derive(Clone, Debug)]
+pub enum ResolvConfSource {
     /// The node's own resolv.conf, or the real one if systemd-resolved's stub is configured there.
-    pub fn of_node() -> Self {
-        let read = |path: &str| std::fs::read_to_string(path).map(|text| Self::parse(&text)).ok();
-        let own = read("/etc/resolv.conf").unwrap_or_default();
-        if own.servers.iter().any(|s| s == "127.0.0.53") {
-            return read("/run/systemd/resolve/resolv.conf").unwrap_or(own);
+    Node,
+    /// A file that the user has named. Its first contents count while it cannot be read.
+    File { path: PathBuf, first: ResolvConf },
+    #[cfg(test)]
+    Fixed(ResolvConf),
+}
+
+impl ResolvConfSource {
+    pub fn file(path: &Path) -> std::io::Result<Self> {
+        Ok(Self::File { path: path.to_owned(), first: ResolvConf::read(path)? })
+    }
+
+    pub fn read(&self) -> ResolvConf {
+        match self {
+            Self::Node => {
+                let own = ResolvConf::read("/etc/resolv.conf").unwrap_or_default();
+                if own.servers.iter().any(|server| server == "127.0.0.53") {
+                    return ResolvConf::read("/run/systemd/resolve/resolv.conf").unwrap_or(own);
+                }
+                own
+            }
+            Self::File { path, first } => ResolvConf::read(path).unwrap_or_else(|_| first.clone()),
+            #[cfg(test)]
+            Self::Fixed(settings) => settings.clone(),
         }
-        own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_file_is_seen() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let source = ResolvConfSource::file(file.path()).unwrap();
+        std::fs::write(&file, "search office.example").unwrap();
+        assert_eq!(source.read().searches, ["office.example"]);
     }
 }
