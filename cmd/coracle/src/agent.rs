@@ -3,6 +3,7 @@
 
 pub mod components;
 mod conditions;
+mod host;
 mod kubelet;
 pub mod labels;
 mod network;

@@ -315,7 +315,7 @@ pub struct Passthrough {
 
 #[derive(Clone, Debug, Args)]
 pub struct CheckOptions {
-    /// Configuration file of the server or agent; its data-dir is checked [default: /etc/coracle/config.yaml if it
+    /// Configuration file of the server or agent; its data-dir and network settings count [default: /etc/coracle/config.yaml if it
     /// exists]
     #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
     pub config: Option<PathBuf>,

@@ -5,7 +5,7 @@ use component_base::Shutdown;
 
 use crate::agent::conditions::Conditions;
 use crate::agent::node::{CheckedNode, KubeletTls, LocalNode};
-use crate::agent::{kubelet, network, services};
+use crate::agent::{host, kubelet, network, services};
 
 /// Clients of the node's components, each with its own identity.
 pub struct NodeClients {
@@ -23,6 +23,7 @@ pub fn start(
     tls: &KubeletTls,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
+    host::prepare(node);
     let own_node = Informers::new(clients.kubelet.clone(), shutdown.clone());
     network::start_pods(node, &checked.cni, own_node.clone(), shutdown)?;
     let policies = services::start_policies(node, clients.policies, shutdown);

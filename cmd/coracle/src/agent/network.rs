@@ -1,19 +1,27 @@
 //! The node's pod network.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use client::{Informers, Recorder, Scope, Subscription};
+use cni::BRIDGE;
 use component_base::Shutdown;
 use component_base::task::{supervise, supervise_to_end};
 use families::PerFamily;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use netlink::Event;
 
 use crate::agent::node::{CniFolders, LocalNode};
 
+/// How long to wait for more changes of the machine after the first.
+const SETTLE: Duration = Duration::from_millis(300);
+/// The interval between two looks at what the kernel has no events for: most sysctls, and legacy iptables.
+const HOST_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Configures the pod network as soon as the node has its pod CIDRs, and maintains the routes to other nodes' pods.
-/// These are two tasks, so that a node that cannot reach others still runs pods.
+/// These are separate tasks, so that a node that cannot reach others still runs pods.
 pub fn start_pods(node: &LocalNode, cni: &CniFolders, informers: Informers, shutdown: &Shutdown) -> anyhow::Result<()> {
     let options = &node.options;
     if options.flannel_backend() == "none" {
@@ -43,6 +51,8 @@ pub fn start_pods(node: &LocalNode, cni: &CniFolders, informers: Informers, shut
         backend,
         uplink,
     };
+    let for_firewalls = pod_network.clone();
+    supervise("host firewalls", shutdown, move || for_firewalls.clone().follow_firewalls());
     supervise("pod network", shutdown, move || pod_network.clone().follow(informers.clone()));
     let stop = shutdown.clone();
     supervise_to_end("overlay", shutdown, move || overlay::run(config.clone(), stop.clone()));
@@ -66,18 +76,73 @@ impl PodNetwork {
     async fn follow(self, informers: Informers) -> anyhow::Result<()> {
         let mut changes = informers.get::<Node>(Scope::object("", &self.node_name)).subscribe();
         // After a reboot, pods can start before any server answers.
-        let mut current = self.saved_cidrs();
+        let mut cidrs = match self.saved_cidrs() {
+            Some(saved) => saved,
+            None => other_cidrs(&mut changes, None).await?,
+        };
         loop {
-            let families = current.iter().flat_map(PerFamily::families);
-            let tables = nft::Watch::open(families.map(|family| format!("{} {}", nft::prefix(family), cni::TABLE)))?;
-            if let Some(cidrs) = current {
-                self.configure(&cidrs).await?;
-                self.save_cidrs(cidrs).await?;
-            }
+            cidrs = self.maintain(cidrs, &mut changes).await?;
+        }
+    }
+
+    /// Configures the network, and repairs it after changes of the machine. Returns when the node has other ranges.
+    async fn maintain(
+        &self,
+        cidrs: PerFamily<IpNet>,
+        changes: &mut Subscription<Node>,
+    ) -> anyhow::Result<PerFamily<IpNet>> {
+        let rules = nft::Watch::open(cidrs.families().map(cni::watched_rules))?;
+        let mut links =
+            netlink::Watch::open(|event| !matches!(event, Event::Link { name, .. } if name.starts_with("veth")))?;
+        let mut forwarding = netlink::ForwardingWatch::open()?;
+        let mut options = self.options(cidrs).await;
+        run_blocking(cni::configure, &options).await?;
+        tracing::info!(pod_cidr = %cidrs, "configured the pod network");
+        self.save_cidrs(cidrs).await?;
+        let mut due = Instant::now() + HOST_INTERVAL;
+        let mut have_links_changed = false;
+        loop {
             tokio::select! {
-                () = tables.removed() => {}
-                cidrs = other_cidrs(&mut changes, current) => current = Some(cidrs?),
+                other = other_cidrs(changes, Some(cidrs)) => return other,
+                () = rules.removed() => run_blocking(cni::configure, &options).await?,
+                Some(_) = links.next() => {
+                    have_links_changed = true;
+                    due = due.min(Instant::now() + SETTLE);
+                }
+                () = forwarding.changed() => due = due.min(Instant::now() + SETTLE),
+                () = tokio::time::sleep_until(due.into()) => {
+                    if std::mem::take(&mut have_links_changed) {
+                        // While the uplink is away, its last MTU stays.
+                        options.mtu = overlay::pod_mtu(&self.uplink, self.backend, cidrs.families()).await.unwrap_or(options.mtu);
+                        run_blocking(cni::repair_bridge, &options).await?;
+                    }
+                    cni::set_sysctls(&options)?;
+                    due = Instant::now() + HOST_INTERVAL;
+                }
             }
+        }
+    }
+
+    /// Allows pods again when a firewall is enabled or reloaded. Its programs can be slow, so this is a task of its own.
+    async fn follow_firewalls(self) -> anyhow::Result<()> {
+        let rules = nft::Watch::open([])?;
+        let mut is_settled = true;
+        loop {
+            let has_changed = tokio::time::timeout(HOST_INTERVAL, rules.foreign_change()).await.is_ok();
+            let cluster = self.cluster_cidr;
+            if is_settled && !has_changed {
+                if cluster.families().any(cni::firewall::is_legacy_in_use) {
+                    tokio::task::spawn_blocking(move || cni::firewall::open_legacy_iptables(&cluster)).await?;
+                }
+                continue;
+            }
+            tokio::time::sleep(SETTLE).await;
+            let started = Instant::now();
+            let data_dir = self.data_dir.clone();
+            is_settled =
+                tokio::task::spawn_blocking(move || cni::firewall::accept_pods(&cluster, BRIDGE, &data_dir)).await?;
+            // Beside a program that changes its rules all the time, this loop mostly rests.
+            tokio::time::sleep((started.elapsed() * 10).min(HOST_INTERVAL)).await;
         }
     }
 
@@ -90,20 +155,22 @@ impl PodNetwork {
         written.await?.context("saving the node's podCIDRs")
     }
 
-    async fn configure(&self, pod_cidrs: &PerFamily<IpNet>) -> anyhow::Result<()> {
-        let options = cni::Options {
+    async fn options(&self, pod_cidrs: PerFamily<IpNet>) -> cni::Options {
+        // Pods must run even without an uplink.
+        let mtu = overlay::pod_mtu(&self.uplink, self.backend, pod_cidrs.families()).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot reach pods of other nodes");
+            overlay::usual_pod_mtu(self.backend, pod_cidrs.families())
+        });
+        cni::Options {
             bin_dir: self.bin_dir.clone(),
             conf_dir: self.conf_dir.clone(),
             data_dir: self.data_dir.clone(),
-            pod_cidrs: *pod_cidrs,
+            pod_cidrs,
             cluster_cidr: self.cluster_cidr,
             service_cidr: Some(self.service_cidr),
-            bridge: "cni0".into(),
-            mtu: overlay::pod_mtu(&self.uplink, self.backend, pod_cidrs.families()).await,
-        };
-        tokio::task::spawn_blocking(move || cni::configure(&options)).await??;
-        tracing::info!(pod_cidr = %pod_cidrs, "configured the pod network");
-        Ok(())
+            bridge: BRIDGE.into(),
+            mtu,
+        }
     }
 
     fn saved_cidrs_file(&self) -> PathBuf {
@@ -114,6 +181,11 @@ impl PodNetwork {
     fn saved_cidrs(&self) -> Option<PerFamily<IpNet>> {
         std::fs::read_to_string(self.saved_cidrs_file()).ok()?.parse().ok()
     }
+}
+
+async fn run_blocking(step: fn(&cni::Options) -> Result<(), cni::Error>, options: &cni::Options) -> anyhow::Result<()> {
+    let options = options.clone();
+    Ok(tokio::task::spawn_blocking(move || step(&options)).await??)
 }
 
 /// Waits until the node has other pod ranges than `current`.

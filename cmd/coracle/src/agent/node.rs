@@ -11,6 +11,7 @@ use families::PerFamily;
 use kubelet::config::Runtime;
 
 use crate::flags::{NetworkOptions, NodeOptions};
+use crate::system::cgroups;
 use crate::system::requirements::is_installed;
 
 /// What is known about the node before it starts.
@@ -74,6 +75,11 @@ impl CheckedNode {
         let (runtime, cni) = container_runtime(node).await?;
         if (!node.is_disabled("proxy") || options.flannel_backend() != "none") && !is_installed("nft") {
             bail!("nft is not on PATH; install it (apt-get install nftables)");
+        }
+        for finding in cgroups::check(cgroups::ROOT.as_ref()) {
+            if let Some(remedy) = finding.remedy.filter(|_| finding.needed) {
+                bail!("no container can start without {}: {remedy}", finding.what);
+            }
         }
         Ok(Self { kubelet: super::kubelet::configure(node, runtime)?, cni })
     }

@@ -33,8 +33,9 @@ pub fn start_peer_checks(node: &LocalNode, informers: Informers, shutdown: &Shut
 
 pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditions, shutdown: &Shutdown) {
     let health = conditions.follow(proxy::CONDITION, node.is_disabled("proxy"));
+    let route_localnet = proxy::RouteLocalnet::new(&node.options.run_dir);
     if node.is_disabled("proxy") {
-        shutdown.spawn(proxy::remove_rules());
+        shutdown.spawn(proxy::remove_rules(route_localnet));
         return;
     }
     let local = virtual_ip::LocalConfig {
@@ -45,6 +46,7 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditio
     };
     shutdown.spawn(virtual_ip::run_local(local, shutdown.clone()));
     let config = proxy::Config {
+        route_localnet,
         informers,
         peers: node.peers.clone(),
         health,

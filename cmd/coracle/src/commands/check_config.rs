@@ -5,21 +5,20 @@ use std::path::Path;
 
 use anyhow::bail;
 
-use crate::flags::CheckOptions;
+use crate::flags::{CheckOptions, NetworkOptions, config_file};
+use crate::system::cgroups;
+use crate::system::finding::Finding;
+use crate::system::network_trial::NetworkUse;
 use crate::system::requirements::{free_bytes, is_installed};
-
-/// The result of one check, with a remedy if it failed.
-struct Finding {
-    what: String,
-    remedy: Option<String>,
-    /// Whether a node needs it.
-    needed: bool,
-}
 
 /// Prints a line for each check. Fails if anything needed is missing.
 pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
-    let machine = vec![root(), cgroups(), space(&options.data_dir)];
-    let findings: Vec<Finding> = [programs(), kernel(), machine, firewalls()].into_iter().flatten().collect();
+    let machine = vec![root(), space(&options.data_dir)];
+    let findings: Vec<Finding> =
+        [programs(), kernel(), cgroups::check(cgroups::ROOT.as_ref()), machine, network(options), firewalls()]
+            .into_iter()
+            .flatten()
+            .collect();
     for finding in &findings {
         match (&finding.remedy, finding.needed) {
             (None, _) => println!("ok       {}", finding.what),
@@ -39,7 +38,6 @@ const PROGRAMS: &[(&str, &str, bool)] = &[
     ("containerd", "apt-get install containerd", true),
     ("runc", "apt-get install runc", true),
     ("nft", "apt-get install nftables", true),
-    ("conntrack", "apt-get install conntrack", false),
     // Debian has version 1.20, which is too old.
     ("kubectl", "see https://kubernetes.io/docs/tasks/tools/", false),
 ];
@@ -77,20 +75,46 @@ fn kernel() -> Vec<Finding> {
     findings
 }
 
-/// Firewalls that block pods from each other, from the node's DNS and from other networks, unless they allow the pod
-/// range. A node allows it when it starts, but not after the firewall is enabled or reloaded later.
-const FIREWALLS: &[(&str, &str, &str)] = &[
-    (
-        "firewall-cmd",
-        "--state",
-        "restart coracle, or for each RANGE of cluster-cidr (default 10.42.0.0/16): firewall-cmd --permanent --zone=trusted --add-source=RANGE && firewall-cmd --reload",
-    ),
-    (
-        "ufw",
-        "status",
-        "restart coracle, or for each RANGE of cluster-cidr (default 10.42.0.0/16): ufw allow from RANGE && ufw route allow from RANGE",
-    ),
-];
+/// The settings of the configuration file, and those that an agent has from its servers.
+fn network_use(options: &CheckOptions) -> NetworkUse {
+    let value = |key| config_file::values_of(options.config.as_deref(), key).map(|values| values.join(","));
+    let mut network = NetworkOptions::default();
+    network.cluster_cidr = value("cluster-cidr").and_then(|text| text.parse().ok()).unwrap_or(network.cluster_cidr);
+    let mut flannel_backend = value("flannel-backend").unwrap_or_else(|| "vxlan".to_owned());
+    let mut disable: Vec<String> = value("disable").unwrap_or_default().split(',').map(str::to_owned).collect();
+    if let Some(info) = join::node::saved_info(&options.data_dir) {
+        network.adopt(&info);
+        flannel_backend = info.flannel_backend;
+        disable.extend(info.disabled);
+    }
+    NetworkUse { cluster_cidr: network.cluster_cidr, flannel_backend, disable }
+}
+
+/// Tries the network's features, and reads the firewalls. Other checks report it if that is impossible.
+fn network(options: &CheckOptions) -> Vec<Finding> {
+    if !rustix::process::geteuid().is_root() || !is_installed("nft") {
+        return Vec::new();
+    }
+    let network = network_use(options);
+    let mut findings = network.check();
+    if network.has_own_pod_network() {
+        findings.extend(cni::firewall::obstacles(&network.cluster_cidr, cni::BRIDGE).iter().map(closed_chain));
+    }
+    findings
+}
+
+/// The chain may allow pods in a way that Coracle cannot read, so this fails no check.
+fn closed_chain(obstacle: &cni::firewall::Obstacle) -> Finding {
+    let remedy = match obstacle.is_opened_by_node {
+        true => OPENED_BY_NODE.to_owned(),
+        false => format!("allow it, and add the same rules to the firewall's file: {}", obstacle.commands.join(" && ")),
+    };
+    Finding { what: format!("firewall ({}) drops pod traffic", obstacle.chain), remedy: Some(remedy), needed: false }
+}
+
+const OPENED_BY_NODE: &str = "a running node allows the pod range there; for several machines, open TCP 6443, 2380 and 10250 and UDP 8472 yourself";
+/// Programs that manage a firewall, and the argument that shows its state.
+const FIREWALLS: &[(&str, &str)] = &[("firewall-cmd", "--state"), ("ufw", "status")];
 
 fn firewalls() -> Vec<Finding> {
     let is_on = |program: &str, status: &str| {
@@ -98,10 +122,10 @@ fn firewalls() -> Vec<Finding> {
         let says_off = |text: &[u8]| String::from_utf8_lossy(text).contains("inactive");
         output.is_ok_and(|output| output.status.success() && !says_off(&output.stdout))
     };
-    let on = FIREWALLS.iter().filter(|(program, status, _)| is_on(program, status));
-    let finding = |&(program, _, remedy): &(&str, &str, &str)| Finding {
-        what: format!("firewall ({program}) is active; if it blocks pods"),
-        remedy: Some(remedy.to_owned()),
+    let on = FIREWALLS.iter().filter(|(program, status)| is_on(program, status));
+    let finding = |&(program, _): &(&str, &str)| Finding {
+        what: format!("firewall ({program}) is active"),
+        remedy: Some(OPENED_BY_NODE.to_owned()),
         needed: false,
     };
     on.map(finding).collect()
@@ -110,16 +134,6 @@ fn firewalls() -> Vec<Finding> {
 fn root() -> Finding {
     let is_root = rustix::process::geteuid().is_root();
     Finding { what: "run as root".to_owned(), remedy: (!is_root).then(|| "use sudo".to_owned()), needed: true }
-}
-
-fn cgroups() -> Finding {
-    let unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
-    let legacy = Path::new("/sys/fs/cgroup/memory").exists();
-    Finding {
-        what: format!("control groups ({})", if unified { "v2" } else { "v1" }),
-        remedy: (!unified && !legacy).then(|| "mount cgroup2 on /sys/fs/cgroup".to_owned()),
-        needed: true,
-    }
 }
 
 fn space(data_dir: &Path) -> Finding {

@@ -146,10 +146,15 @@ fn take_foreign(command: &Command, arguments: &mut Vec<OsString>) -> Vec<(&'stat
 
 /// The value of a key in this machine's configuration file, for commands that run another program.
 pub fn value_of(key: &str) -> Option<String> {
-    let (path, explicit) = config_path(&[]);
+    values_of(None, key)?.into_iter().next()
+}
+
+/// All values of a key in `file`, or else in this machine's configuration file.
+pub fn values_of(file: Option<&Path>, key: &str) -> Option<Vec<String>> {
+    let (path, explicit) = file.map_or_else(|| config_path(&[]), |file| (file.to_owned(), true));
     let settings = merged(&files(&path, explicit).ok()?).ok()?;
     match &settings.get(key)?.0 {
-        Setting::Texts(texts) => texts.first().cloned(),
+        Setting::Texts(texts) => Some(texts.clone()),
         Setting::Map => None,
     }
 }

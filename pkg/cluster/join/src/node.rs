@@ -30,7 +30,12 @@ const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether an agent with this data folder has joined a cluster.
 pub fn has_joined(data_dir: &Path) -> bool {
-    ClusterFolder::of(data_dir).load().is_some()
+    saved_info(data_dir).is_some()
+}
+
+/// The settings of the cluster that the agent has joined.
+pub fn saved_info(data_dir: &Path) -> Option<ClusterInfo> {
+    ClusterFolder::of(data_dir).load().map(|(_, info)| info)
 }
 
 /// What an agent was started with.

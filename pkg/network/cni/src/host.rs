@@ -1,5 +1,6 @@
 //! Prepares a node for its first pod: forwarding, the bridge, masquerading, the plugin's names and its configuration.
 
+use std::collections::HashSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -7,11 +8,12 @@ use std::time::Duration;
 
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
+use netlink::Link;
 use serde_json::json;
 
 use crate::ipam::Ipam;
 use crate::pool::Pool;
-use crate::{Error, bridge, firewall, hostports, plugin, ruleset, sysctl};
+use crate::{Error, bridge, firewall, flows, hostports, plugin, ruleset, sysctl};
 
 /// The plugin's name, by which the runtime finds it.
 pub const PLUGIN: &str = "coracle-cni";
@@ -48,6 +50,41 @@ pub struct Options {
 pub fn configure(options: &Options) -> Result<(), Error> {
     let pool = Pool::new(&options.pod_cidrs)?;
     let tables = tables(options)?;
+    set_up_bridge(options, pool)?;
+    release_leaks(options, pool)?;
+    hostports::restore(&options.data_dir, &tables)?;
+    set_sysctls(options)?;
+    flows::forget_unmasqueraded(&options.pod_cidrs, &options.cluster_cidr);
+    firewall::accept_pods(&options.cluster_cidr, &options.bridge, &options.data_dir);
+    warn_of_others(&options.conf_dir);
+    install_plugins(&options.bin_dir)?;
+    write_conflist(options)?;
+    note_installed(options)
+}
+
+/// Restores the bridge with its addresses, routes and ports, and gives new pods the present MTU. Leaves the rules alone.
+pub fn repair_bridge(options: &Options) -> Result<(), Error> {
+    set_up_bridge(options, Pool::new(&options.pod_cidrs)?)?;
+    write_conflist(options)
+}
+
+/// Sets those sysctls of the machine and the bridge that have another value.
+pub fn set_sysctls(options: &Options) -> Result<(), Error> {
+    options.pod_cidrs.families().try_for_each(sysctl::forward)?;
+    if options.pod_cidrs.get(Family::V4).is_none() {
+        return Ok(());
+    }
+    let name = &options.bridge;
+    // Pods deliberately reach each other through the bridge's address; redirects would teach them the direct path.
+    sysctl::set(&format!("net/ipv4/conf/{name}/send_redirects"), "0")?;
+    // Host ports forward connections on 127.0.0.1 to pods; the guard keeps pods from using that path.
+    let is_guarded = nft::has_rules(ruleset::GUARD) == Some(true);
+    let set = sysctl::set(&format!("net/ipv4/conf/{name}/route_localnet"), if is_guarded { "1" } else { "0" });
+    // In a container, the setting may be on and read-only. That must not hold back the guard.
+    if is_guarded { set } else { Ok(()) }
+}
+
+fn set_up_bridge(options: &Options, pool: Pool) -> Result<(), Error> {
     let ipv6 = pool.ranges().get(Family::V6).is_some();
     if let Some(mtu) = options.mtu.filter(|mtu| ipv6 && *mtu < IPV6_MTU) {
         return Err(Error::Config(format!(
@@ -55,39 +92,44 @@ pub fn configure(options: &Options) -> Result<(), Error> {
         )));
     }
     pool.ranges().families().try_for_each(sysctl::forward)?;
-    set_up_bridge(options, &pool)?;
-    firewall::accept_pods(&options.cluster_cidr, &options.data_dir);
-    release_leaks(options, pool)?;
-    hostports::restore(&options.data_dir, &tables)?;
-    warn_of_others(&options.conf_dir);
-    install_plugins(&options.bin_dir)?;
-    write_conflist(options)?;
-    note_installed(options)
-}
-
-fn set_up_bridge(options: &Options, pool: &Pool) -> Result<(), Error> {
-    let (name, gateways) = (&options.bridge, pool.gateways());
-    let bridge = bridge::ensure(name, &gateways, options.mtu)?;
-    netlink::block_on(async |netlink| {
-        if let Some(mtu) = options.mtu.filter(|mtu| *mtu != bridge.mtu) {
+    let gateways = pool.gateways();
+    let bridge = bridge::ensure(&options.bridge, &gateways, options.mtu)?;
+    set_sysctls(options)?;
+    let ports = links_of_pods(options, pool)?;
+    // The bridge would silently drop packets that are too large for an older pod.
+    let mtu =
+        options.mtu.map(|mtu| ports.iter().map(|port| port.mtu).filter(|mtu| *mtu >= IPV6_MTU).fold(mtu, u32::min));
+    Ok(netlink::block_on(async |netlink| {
+        for port in ports.iter().filter(|port| port.controller.is_none()) {
+            match netlink.attach(port.index, bridge.index).await {
+                Err(error) if error.code() == netlink::Error::NO_DEVICE => {}
+                attached => attached?,
+            }
+        }
+        if let Some(mtu) = mtu.filter(|mtu| *mtu != bridge.mtu) {
             netlink.set_mtu(bridge.index, mtu).await?;
         }
         for gateway in gateways.iter() {
             // The range may have changed, and the old one may belong to another node by now.
             netlink.only_address(bridge.index, *gateway).await?;
+            netlink.restore_network_route(bridge.index, *gateway).await?;
             if let Some(range) = options.service_cidr.as_ref().and_then(|ranges| ranges.get(gateway.family())) {
                 netlink.route_to(bridge.index, range.trunc()).await?;
             }
         }
         Ok(())
+    })?)
+}
+
+/// The node's ends of the pods' interfaces.
+fn links_of_pods(options: &Options, pool: Pool) -> Result<Vec<Link>, Error> {
+    let mut names = HashSet::new();
+    Ipam::open(&options.data_dir, pool)?.each(|_, id, interface| {
+        names.insert(plugin::host_interface(id, interface));
+        Ok(())
     })?;
-    if gateways.get(Family::V4).is_none() {
-        return Ok(());
-    }
-    // Pods deliberately reach each other through the bridge's address; redirects would teach them the direct path.
-    sysctl::set(&format!("net/ipv4/conf/{name}/send_redirects"), "0")?;
-    // Host ports forward connections on 127.0.0.1 to pods; `guard-loopback` keeps pods from using that path.
-    sysctl::set(&format!("net/ipv4/conf/{name}/route_localnet"), "1")
+    let links = netlink::block_on(async |netlink| netlink.links().await)?;
+    Ok(links.into_iter().filter(|link| names.contains(&link.name)).collect())
 }
 
 /// The script for our tables.
@@ -133,7 +175,7 @@ fn note_installed(options: &Options) -> Result<(), Error> {
 /// their pods may still be starting.
 fn release_leaks(options: &Options, pool: Pool) -> Result<(), Error> {
     const YOUNG: Duration = Duration::from_secs(60);
-    let names = netlink::block_on(async |netlink| netlink.names().await)?;
+    let names: HashSet<String> = links_of_pods(options, pool)?.into_iter().map(|link| link.name).collect();
     let attached = |id: &str, interface: &str| names.contains(&plugin::host_interface(id, interface));
     let ipam = Ipam::open(&options.data_dir, pool)?;
     let young = |address| ipam.age(address).is_none_or(|age| age < YOUNG);

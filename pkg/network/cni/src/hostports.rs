@@ -10,6 +10,7 @@ use families::{Family, HasFamily as _, PerFamily};
 use serde::{Deserialize, Serialize};
 
 use crate::config::PortMapping;
+use crate::flows::{self, HostPort};
 use crate::ruleset::TABLE;
 use crate::{Error, nft};
 
@@ -25,6 +26,10 @@ struct Record {
 impl Record {
     fn addresses(&self) -> impl Iterator<Item = IpAddr> + Clone {
         std::iter::once(self.address).chain(self.secondary)
+    }
+
+    fn tracked_ports(&self) -> Vec<HostPort> {
+        self.addresses().flat_map(|pod| self.ports.iter().filter_map(move |port| HostPort::new(port, pod))).collect()
     }
 }
 
@@ -59,7 +64,9 @@ pub fn add(
             Error::Nft(text) if text.contains("File exists") => Error::HostPort(text),
             other => other,
         }
-    })
+    })?;
+    flows::forget_bypassing(&record.tracked_ports());
+    Ok(())
 }
 
 /// Removes the port mappings of a pod, if there are any.
@@ -79,6 +86,7 @@ pub fn remove(data_dir: &Path, id: &str, interface: &str) -> Result<(), Error> {
                 return Err(error);
             }
         }
+        flows::forget_mapped(&record.tracked_ports());
     }
     fs::remove_file(&path).map_err(Error::io(format!("removing {}", path.display())))
 }
@@ -101,6 +109,7 @@ pub fn recorded(data_dir: &Path) -> Result<Vec<(String, String)>, Error> {
 /// connection to them.
 pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
     let (mut whole, mut of_pods) = (tables.to_owned(), Vec::new());
+    let mut tracked = Vec::new();
     for (id, interface) in recorded(data_dir)? {
         let path = record_path(data_dir, &id, &interface);
         let text = fs::read(&path).map_err(Error::io(format!("reading {}", path.display())))?;
@@ -109,17 +118,18 @@ pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
         let script = add_script(&record)?;
         whole.extend([script.as_str(), "\n"]);
         of_pods.push((id, script));
+        tracked.extend(record.tracked_ports());
     }
-    if nft::apply(&whole).is_ok() {
-        return Ok(());
-    }
-    // One pod's ports must not cost those of the others.
-    nft::apply(tables)?;
-    for (id, script) in of_pods {
-        if let Err(error) = nft::apply(&script) {
-            tracing::warn!(container = id, %error, "cannot restore a host port of a running pod");
+    if nft::apply(&whole).is_err() {
+        // One pod's ports must not cost those of the others.
+        nft::apply(tables)?;
+        for (id, script) in of_pods {
+            if let Err(error) = nft::apply(&script) {
+                tracing::warn!(container = id, %error, "cannot restore a host port of a running pod");
+            }
         }
     }
+    flows::forget_bypassing(&tracked);
     Ok(())
 }
 

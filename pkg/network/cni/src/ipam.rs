@@ -186,7 +186,8 @@ impl Ipam {
         Ok(freed)
     }
 
-    fn each(&self, mut visit: impl FnMut(IpAddr, &str, &str) -> Result<(), Error>) -> Result<(), Error> {
+    /// Visits the address, the container id and the interface of each reservation.
+    pub(crate) fn each(&self, mut visit: impl FnMut(IpAddr, &str, &str) -> Result<(), Error>) -> Result<(), Error> {
         for entry in fs::read_dir(&self.dir).map_err(self.failed("reading"))? {
             let entry = entry.map_err(self.failed("reading"))?;
             let Some(address) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };

@@ -13,7 +13,8 @@
 mod bridge;
 pub mod config;
 mod error;
-mod firewall;
+pub mod firewall;
+mod flows;
 mod host;
 mod hostports;
 pub mod ipam;
@@ -24,6 +25,7 @@ pub mod pool;
 mod result;
 mod ruleset;
 mod sysctl;
+pub mod trial;
 
 use std::ffi::OsStr;
 use std::io::Read as _;
@@ -31,9 +33,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 pub use error::Error;
-pub use host::{CONFLIST, Options, PLUGIN, configure};
-pub use ruleset::TABLE;
+pub use host::{CONFLIST, Options, PLUGIN, configure, repair_bridge, set_sysctls};
+pub use ruleset::watched_rules;
+pub use sysctl::undo_list;
 
+/// The name of the bridge on nodes.
+pub const BRIDGE: &str = "cni0";
 /// The largest configuration accepted on standard input.
 const CONFIG_MAX: u64 = 4 << 20;
 

@@ -20,3 +20,16 @@ pub fn enter<T: Send>(path: &Path, work: impl FnOnce() -> Result<T, Error> + Sen
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
+
+/// Runs `work` in a new, empty network namespace, which ends with it.
+pub fn in_scratch_namespace<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Error> {
+    std::thread::scope(|scope| {
+        let thread = scope.spawn(|| {
+            #[allow(deprecated, reason = "only the flag for the table of files makes this call unsafe")]
+            rustix::thread::unshare(rustix::thread::UnshareFlags::NEWNET)
+                .map_err(|e| Error::io("creating a network namespace")(e.into()))?;
+            Ok(work())
+        });
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

@@ -14,12 +14,11 @@ pub fn apply(script: &str) -> Result<(), Error> {
         .stderr(Stdio::piped())
         .spawn();
     let mut child = started.map_err(|e| Error::Nft(format!("{e}; install the nftables package")))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        stdin.write_all(script.as_bytes()).map_err(|e| Error::Nft(e.to_string()))?;
-    }
+    // If nft exits early, its own message says more than the broken pipe.
+    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(script.as_bytes()));
     let output = child.wait_with_output().map_err(|e| Error::Nft(e.to_string()))?;
     if output.status.success() {
-        return Ok(());
+        return written.map_err(|e| Error::Nft(e.to_string()));
     }
     Err(Error::Nft(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }

@@ -5,13 +5,23 @@ use ipnet::IpNet;
 
 /// The table's name in both families.
 pub const TABLE: &str = "coracle_cni";
+/// The chain that `route_localnet` of the bridge depends on.
+pub const GUARD: &str = "ip coracle_cni guard-loopback";
+
+/// The place whose rules go when somebody removes or empties the table, for [`nft::Watch`].
+pub fn watched_rules(family: Family) -> String {
+    match family {
+        Family::V4 => GUARD.to_owned(),
+        Family::V6 => format!("ip6 {TABLE}"),
+    }
+}
 
 /// The script for the table of one family, which is recreated so that no old rules remain. `pods` is the node's own
 /// range, `cluster` that of all nodes.
 pub fn script(bridge: &str, pods: IpNet, cluster: IpNet) -> String {
     let (ip, address) = (nft::prefix(pods.family()), nft::address_type(pods.family()));
     let (multicast, guard) = match pods.family() {
-        Family::V4 => ("224.0.0.0/4", GUARD_LOOPBACK.to_owned()),
+        Family::V4 => ("224.0.0.0/4", nft::LOOPBACK_GUARD.to_owned()),
         Family::V6 => ("ff00::/8", guard_routes(bridge)),
     };
     let (from_loopback, not_loopback) = match pods.family() {
@@ -48,13 +58,6 @@ table {ip} {TABLE} {{
     )
 }
 
-/// Keeps pods from using the path of connections on 127.0.0.1 to host ports, which `route_localnet` opens.
-const GUARD_LOOPBACK: &str = r#"    chain guard-loopback {
-        type filter hook prerouting priority raw; policy accept;
-        iifname != "lo" ip daddr 127.0.0.0/8 drop
-    }
-"#;
-
 /// Keeps the machine from telling pods the direct path to each other, which would bypass the translation of Services.
 /// For IPv4, `send_redirects` does that; IPv6 has no such setting.
 fn guard_routes(bridge: &str) -> String {
@@ -71,7 +74,7 @@ fn guard_routes(bridge: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Nodes of earlier versions have the same table.
+    /// Nodes of earlier versions have the same maps and sets.
     const IPV4: &str = r#"add table ip coracle_cni
 delete table ip coracle_cni
 table ip coracle_cni {
@@ -81,6 +84,7 @@ table ip coracle_cni {
     chain guard-loopback {
         type filter hook prerouting priority raw; policy accept;
         iifname != "lo" ip daddr 127.0.0.0/8 drop
+        iifname != "lo" ip saddr 127.0.0.0/8 drop
     }
     chain hostports {
         dnat ip to ip daddr . meta l4proto . th dport map @hostports_of_address

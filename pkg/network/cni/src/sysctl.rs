@@ -8,6 +8,9 @@ use families::Family;
 use crate::Error;
 
 const IPV6: &str = "/proc/sys/net/ipv6";
+const FORWARD_IPV4: &str = "net/ipv4/ip_forward";
+const FORWARD_IPV6: &str = "net/ipv6/conf/all/forwarding";
+const SEND_REDIRECTS: &str = "net/ipv4/conf/all/send_redirects";
 
 pub fn set(name: &str, value: &str) -> Result<(), Error> {
     let path = Path::new("/proc/sys").join(name);
@@ -22,13 +25,13 @@ pub fn set(name: &str, value: &str) -> Result<(), Error> {
 pub fn forward(family: Family) -> Result<(), Error> {
     match family {
         Family::V4 => {
-            set("net/ipv4/ip_forward", "1")?;
-            set("net/ipv4/conf/all/send_redirects", "0")
+            set(FORWARD_IPV4, "1")?;
+            set(SEND_REDIRECTS, "0")
         }
         Family::V6 if !Path::new(IPV6).exists() => Err(Error::NoIpv6),
         Family::V6 => {
             keep_router_advertisements()?;
-            set("net/ipv6/conf/all/forwarding", "1")
+            set(FORWARD_IPV6, "1")
         }
     }
 }
@@ -36,6 +39,12 @@ pub fn forward(family: Family) -> Result<(), Error> {
 /// A machine that forwards packets ignores router advertisements and drops the default routes that it has from them,
 /// unless `accept_ra` is 2. Sets that for the interfaces that accept them now.
 fn keep_router_advertisements() -> Result<(), Error> {
+    accepting_router_advertisements()?.iter().try_for_each(|name| set(name, "2"))
+}
+
+/// The names of the settings `accept_ra` that would lose their effect.
+fn accepting_router_advertisements() -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
     let failed = || Error::io(format!("reading {IPV6}/conf"));
     for interface in fs::read_dir(format!("{IPV6}/conf")).map_err(failed())? {
         let name = interface.map_err(failed())?.file_name();
@@ -45,10 +54,30 @@ fn keep_router_advertisements() -> Result<(), Error> {
             current.is_ok_and(|current| current.trim() == value)
         };
         if is("forwarding", "0") && is("accept_ra", "1") {
-            set(&format!("net/ipv6/conf/{name}/accept_ra"), "2")?;
+            names.push(format!("net/ipv6/conf/{name}/accept_ra"));
         }
     }
-    Ok(())
+    Ok(names)
+}
+
+/// The machine's settings that the pod network of a family is going to change, with their present values, in the order in
+/// which to put them back.
+pub fn undo_list(family: Family) -> Vec<(String, String)> {
+    let read = |name: &str| {
+        Some((name.to_owned(), fs::read_to_string(Path::new("/proc/sys").join(name)).ok()?.trim().to_owned()))
+    };
+    let unless = |name, wanted: &str| read(name).filter(|(_, value)| value != wanted);
+    match family {
+        Family::V4 => {
+            // Each change of forwarding overwrites accept_redirects.
+            let forwarding = unless(FORWARD_IPV4, "1").zip(read("net/ipv4/conf/all/accept_redirects"));
+            forwarding.into_iter().flat_map(<[_; 2]>::from).chain(unless(SEND_REDIRECTS, "0")).collect()
+        }
+        Family::V6 => {
+            let accepting = accepting_router_advertisements().unwrap_or_default();
+            unless(FORWARD_IPV6, "1").into_iter().chain(accepting.iter().filter_map(|name| read(name))).collect()
+        }
+    }
 }
 
 /// Prepares the bridge of the pods for IPv6. Its addresses work at once, also the link-local one, by which it looks for

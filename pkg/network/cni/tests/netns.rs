@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -277,4 +277,53 @@ fn forwarding_keeps_the_default_route_of_the_machine() {
         spaces.within("node", || cni::configure(&options)).unwrap();
         assert_eq!(accept_ra().trim(), "2");
     }
+}
+
+#[test]
+fn a_sender_that_keeps_its_port_follows_a_host_port_through_changes_of_the_node() {
+    if !privileged() {
+        return;
+    }
+    let spaces = spaces(&["a", "b"]);
+    let dir = tempfile::tempdir().unwrap();
+    let options = options(dir.path(), "10.99.1.0/24,fd00:99:0:1::/64", "10.99.0.0/16,fd00:99::/56", "10.43.0.0/16");
+    spaces.within("node", || cni::configure(&options)).unwrap();
+    let node = Node { namespaces: &spaces, options };
+    let sender = spaces.within("world", || UdpSocket::bind("[::]:40055").unwrap());
+    let reaches = |space: &str, when: &str| {
+        let receiver = spaces.within(space, || UdpSocket::bind("[::]:5514").unwrap());
+        receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        for to in ["172.20.0.1:5514", "[2001:db8:20::1]:5514"] {
+            sender.send_to(b"hi", to).unwrap();
+            assert!(receiver.recv(&mut [0; 2]).is_ok(), "{to} does not reach {space} {when}");
+        }
+    };
+    let on_node = |commands: &str| spaces.within("node", || netns::run("sh", &["-e"], commands));
+    let ports = json!([{ "hostPort": 5514, "containerPort": 5514, "protocol": "udp" }]);
+    reaches("node", "before the first pod");
+    node.call("ADD", "a", ports.clone()).unwrap();
+    reaches("a", "after its start");
+    node.call("DEL", "a", json!([])).unwrap();
+    reaches("node", "between the pods");
+    node.call("ADD", "b", ports).unwrap();
+    reaches("b", "after the replacement");
+
+    on_node("nft flush map ip coracle_cni hostports; nft flush map ip6 coracle_cni hostports");
+    spaces.within("node", || nft::conntrack::remove(nft::conntrack::Among::All, |_| true)).unwrap();
+    reaches("node", "without rules");
+    spaces.within("node", || cni::configure(&node.options)).unwrap();
+    reaches("b", "after a restart");
+
+    for damage in [
+        "ip link delete cni0",
+        "ip route flush dev cni0; ip -6 route del fd00:99:0:1::/64",
+        "echo 0 >/proc/sys/net/ipv4/ip_forward",
+    ] {
+        on_node(damage);
+        spaces.within("node", || cni::repair_bridge(&node.options)).unwrap();
+        reaches("b", damage);
+    }
+    on_node("nft flush ruleset");
+    spaces.within("node", || cni::set_sysctls(&node.options)).unwrap();
+    on_node("grep -qx 0 /proc/sys/net/ipv4/conf/cni0/route_localnet");
 }

@@ -64,3 +64,9 @@ pub(crate) fn is_renewal(message: &AddressMessage) -> bool {
     let mut attributes = message.attributes.iter();
     attributes.any(|a| matches!(a, AddressAttribute::CacheInfo(cache) if cache.cstamp != cache.tstamp))
 }
+
+/// Returns a test for the addresses that this machine has now. Blocks, like [`crate::block_on`].
+pub fn local_test() -> Result<impl Fn(IpAddr) -> bool, Error> {
+    let all = crate::block_on(Netlink::all_addresses)?;
+    Ok(move |address: IpAddr| address.is_loopback() || all.iter().any(|own| own.net.addr() == address))
+}

@@ -20,7 +20,7 @@ pub use error::Error;
 pub use link::{Link, Vxlan};
 pub use mac::{InvalidMac, Mac};
 pub use route::Route;
-pub use watch::{Event, Watch};
+pub use watch::{Event, ForwardingWatch, Watch};
 
 /// A netlink connection to the network namespace of the thread that opened it.
 pub struct Netlink {

@@ -1,6 +1,5 @@
 //! Links and their addresses.
 
-use std::collections::HashSet;
 use std::net::IpAddr;
 use std::os::fd::RawFd;
 
@@ -26,6 +25,8 @@ pub struct Link {
     pub mac: Option<Mac>,
     pub mtu: u32,
     pub up: bool,
+    /// The index of the bridge whose port it is.
+    pub controller: Option<u32>,
 }
 
 /// A VXLAN device that neither learns nor floods: it knows only the entries that it is given.
@@ -56,11 +57,10 @@ impl Netlink {
         }
     }
 
-    /// The names of all interfaces.
-    pub async fn names(&self) -> Result<HashSet<String>, Error> {
+    /// All interfaces.
+    pub async fn links(&self) -> Result<Vec<Link>, Error> {
         let links = self.handle.link().get().execute().try_collect::<Vec<_>>().await;
-        let links = links.map_err(Error::refused("listing interfaces"))?;
-        Ok(links.iter().map(|link| describe(link).name).collect())
+        Ok(links.map_err(Error::refused("listing interfaces"))?.iter().map(describe).collect())
     }
 
     pub async fn require(&self, name: &str) -> Result<Link, Error> {
@@ -268,6 +268,7 @@ pub(crate) fn describe(message: &LinkMessage) -> Link {
         match attribute {
             LinkAttribute::IfName(name) => link.name.clone_from(name),
             LinkAttribute::Address(mac) => link.mac = Mac::from_bytes(mac),
+            LinkAttribute::Controller(index) => link.controller = Some(*index),
             LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
             _ => {}
         }

@@ -44,6 +44,19 @@ impl Netlink {
         allow(added, &[Error::EXISTS]).map_err(Error::refused(format!("adding a route to {range}")))
     }
 
+    /// Adds the route to the network of a link's address again, exactly as the kernel does, so that it goes with the address.
+    pub async fn restore_network_route(&self, index: u32, address: IpNet) -> Result<(), Error> {
+        const IPV6_METRIC: u32 = 256;
+        let mut route = direct(address.trunc(), index);
+        route.header.protocol = RouteProtocol::Kernel;
+        route.attributes.push(match address.family() {
+            Family::V4 => RouteAttribute::PrefSource(address.addr().into()),
+            Family::V6 => RouteAttribute::Priority(IPV6_METRIC),
+        });
+        let added = self.handle.route().add(route).execute().await;
+        allow(added, &[Error::EXISTS]).map_err(Error::refused(format!("adding a route to {}", address.trunc())))
+    }
+
     /// The gateway routes with this protocol number, which identifies who added them.
     pub async fn routes_of(&self, protocol: u8, family: Family) -> Result<Vec<Route>, Error> {
         let routes = self.handle.route().get(empty(family)).execute().try_collect::<Vec<_>>().await;

@@ -1,8 +1,9 @@
-//! Notifications about changes of links, addresses and routes.
+//! Notifications about changes of links, addresses, routes and forwarding.
 
 use futures::StreamExt as _;
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::sys::{AsyncSocket as _, AsyncSocketExt as _, TokioSocket, protocols};
 use rtnetlink::{Handle, MulticastGroup};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -71,6 +72,28 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.tasks.iter().for_each(AbortHandle::abort);
+    }
+}
+
+/// Notices changes of the few sysctls that the kernel reports, among them forwarding. rtnetlink cannot decode these
+/// messages, so they have a socket of their own.
+pub struct ForwardingWatch(TokioSocket);
+
+impl ForwardingWatch {
+    pub fn open() -> Result<Self, Error> {
+        let mut socket = TokioSocket::new(protocols::NETLINK_ROUTE).map_err(Error::Open)?;
+        socket.socket_mut().bind_auto().map_err(Error::Open)?;
+        for group in [MulticastGroup::Ipv4Netconf, MulticastGroup::Ipv6Netconf] {
+            socket.socket_mut().add_membership(group as u32).map_err(Error::Open)?;
+        }
+        Ok(Self(socket))
+    }
+
+    /// Returns when forwarding may have changed. Safe to cancel.
+    pub async fn changed(&mut self) {
+        // An error means that events were lost.
+        let _ = self.0.recv_from_full().await;
+        while self.0.socket_ref().recv_from_full().is_ok() {}
     }
 }
 

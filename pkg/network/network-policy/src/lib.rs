@@ -29,6 +29,7 @@ use families::Family;
 
 pub use gate::Gate;
 pub use nft::Error;
+pub use table::trial_script;
 
 #[derive(Clone)]
 pub struct Config {

@@ -146,3 +146,8 @@ fn dns_chains(ip: &str, dns: SocketAddr) -> String {
 "
     )
 }
+
+/// The fixed part of a table, to try nft and the kernel.
+pub fn trial_script(pods: ipnet::IpNet) -> String {
+    base(families::HasFamily::family(&pods), Some(SocketAddr::new(pods.addr(), 53)))
+}

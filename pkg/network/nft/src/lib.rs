@@ -3,16 +3,29 @@
 //! It must not know Services, policies or pods. Start reading at [`Contents`].
 
 mod apply;
+pub mod conntrack;
 mod contents;
 mod family;
+mod message;
+mod protocol;
 mod timer;
 mod watch;
 
 pub use apply::{Error, apply, remove};
 pub use contents::Contents;
 pub use family::{address_type, prefix};
+pub use protocol::Protocol;
 pub use timer::Timer;
-pub use watch::Watch;
+pub use watch::{TABLE_PREFIX, Watch, has_rules};
 
 /// The bit in the mark of packets that the gateway sends to pods. Network policies judge them, unlike others of the node.
 pub const GATEWAY_MARK: u32 = 0x1000;
+
+/// The chain that must be in force while `route_localnet` is on. With that setting, the kernel accepts loopback addresses
+/// in the packets of pods and other machines (CVE-2020-8558).
+pub const LOOPBACK_GUARD: &str = r#"    chain guard-loopback {
+        type filter hook prerouting priority raw; policy accept;
+        iifname != "lo" ip daddr 127.0.0.0/8 drop
+        iifname != "lo" ip saddr 127.0.0.0/8 drop
+    }
+"#;

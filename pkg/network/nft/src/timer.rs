@@ -9,20 +9,20 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::{self, RecvFlags, SendFlags};
 
-use crate::watch::{NFPROTO_IPV4, NFPROTO_IPV6, NLM_F_REQUEST, NLMSG_ERROR, socket};
+use crate::message::{
+    NESTED, NFPROTO_IPV4, NFPROTO_IPV6, NFTABLES, NLMSG_ERROR, attribute, message, socket, text_attribute,
+};
 
 const SET: &str = "open";
 /// The element that shows that the timer runs. No packet has this family.
 const RUNNING: u8 = 0;
 
 /// The kernel's numbers.
-const NFTABLES: u16 = 10;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 const ADD_ELEMENTS: u16 = NFTABLES << 8 | 12;
 const DELETE_ELEMENTS: u16 = NFTABLES << 8 | 14;
 const NFPROTO_INET: u8 = 1;
-const NESTED: u16 = 0x8000;
 
 /// The timer in a table of the family `inet`, in the network namespace of the thread that opened it.
 pub struct Timer {
@@ -92,29 +92,11 @@ impl Timer {
 
     /// The attributes with the table, the set and a list of elements, each of which has a key with a value.
     fn elements(&self, keys: &[u8]) -> Vec<u8> {
-        let name = |number, text: &str| attribute(number, &[text.as_bytes(), &[0]].concat());
         let element = |key: &u8| attribute(NESTED | 1, &attribute(NESTED | 1, &attribute(1, &[*key])));
         let list: Vec<u8> = keys.iter().flat_map(element).collect();
         let list = if list.is_empty() { list } else { attribute(NESTED | 3, &list) };
-        [name(1, self.table), name(2, SET), list].concat()
+        [text_attribute(1, self.table), text_attribute(2, SET), list].concat()
     }
-}
-
-fn attribute(number: u16, value: &[u8]) -> Vec<u8> {
-    let mut bytes = [4 + value.len() as u16, number].map(u16::to_ne_bytes).concat();
-    bytes.extend(value);
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
-}
-
-/// Netlink's header, netfilter's header, and the attributes.
-fn message(kind: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
-    let mut bytes = (20 + attributes.len() as u32).to_ne_bytes().to_vec();
-    bytes.extend([kind, NLM_F_REQUEST, 0, 0, 0, 0].map(u16::to_ne_bytes).concat());
-    bytes.extend([family, 0]);
-    bytes.extend(NFTABLES.to_be_bytes());
-    bytes.extend(attributes);
-    bytes
 }
 
 #[cfg(test)]

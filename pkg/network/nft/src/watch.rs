@@ -1,50 +1,77 @@
-//! Notices when another program removes our tables, as `nft flush ruleset` does with each reload of a firewall.
+//! Notices when another program removes our rules, as `nft flush ruleset` does with each reload of a firewall, or changes its own.
 
 use std::os::fd::OwnedFd;
 
 use rustix::io::Errno;
-use rustix::net::netlink::{self, SocketAddrNetlink};
-use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
+use rustix::net::{self, RecvFlags, SendFlags};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use crate::apply::Error;
+use crate::message::{self, DATAGRAM_MAX, NFPROTO_IPV4, NFPROTO_IPV6, NFTABLES, NLMSG_DONE, socket};
 
-/// The kernel's numbers: the bit of `NFNLGRP_NFTABLES`, `NFT_MSG_GETTABLE` with its subsystem, and so on.
+/// The names of all our tables start like this.
+pub const TABLE_PREFIX: &str = "coracle_";
+
+/// The kernel's numbers: the bit of `NFNLGRP_NFTABLES`, and `NFT_MSG_…` with their subsystem.
 const EVENTS: u32 = 1 << 6;
-const GET_TABLE: u16 = 10 << 8 | 1;
-pub(crate) const NLM_F_REQUEST: u16 = 1;
-pub(crate) const NLMSG_ERROR: u16 = 2;
-const NFTA_TABLE_NAME: u16 = 1;
-pub(crate) const NFPROTO_IPV4: u8 = 2;
-pub(crate) const NFPROTO_IPV6: u8 = 10;
+const NEW_TABLE: u16 = NFTABLES << 8;
+const NEW_RULE: u16 = NFTABLES << 8 | 6;
+const GET_RULE: u16 = NFTABLES << 8 | 7;
+const DELETE_RULE: u16 = NFTABLES << 8 | 8;
+/// The attribute with the table's name, in messages about tables, chains and rules; and that with a rule's chain.
+const TABLE: u16 = 1;
+const CHAIN: u16 = 2;
 
-/// Watches tables in the network namespace of the thread that opened it.
+/// Watches the rules of the calling thread's network namespace.
 pub struct Watch {
     events: AsyncFd<OwnedFd>,
-    questions: OwnedFd,
-    requests: Vec<Vec<u8>>,
+    places: Vec<String>,
 }
 
 impl Watch {
-    /// Each table is `ip` or `ip6` and a name.
+    /// Each place is a table or a chain, as for [`has_rules`].
     #[allow(deprecated, reason = "the `unsafe` replacement asks for what an `OwnedFd` guarantees")]
-    pub fn open(tables: impl IntoIterator<Item = String>) -> Result<Self, Error> {
+    pub fn open(places: impl IntoIterator<Item = String>) -> Result<Self, Error> {
         let events = socket(EVENTS).and_then(|socket| AsyncFd::with_interest(socket, Interest::READABLE));
-        Ok(Self {
-            events: events.map_err(Error::Watch)?,
-            questions: socket(0).map_err(Error::Watch)?,
-            requests: tables.into_iter().map(|table| request(&table)).collect(),
-        })
+        Ok(Self { events: events.map_err(Error::Watch)?, places: places.into_iter().collect() })
     }
 
-    /// Returns when a table is missing after a transaction. Safe to cancel.
+    /// Returns when one of the places is missing or empty after a transaction. Safe to cancel.
     pub async fn removed(&self) {
-        while let Ok(mut ready) = self.events.readable().await {
+        self.until(|| {
             // Large transactions overflow the socket, so events are only a reason to look.
             while let Ok(_) | Err(Errno::NOBUFS) = net::recv(&self.events, &mut [0; 1], RecvFlags::empty()) {}
+            self.is_missing()
+        })
+        .await;
+    }
+
+    /// Returns when the chains or rules in a table of another program may have changed. Safe to cancel.
+    pub async fn foreign_change(&self) {
+        let is_foreign = |event: message::Received<'_>| {
+            (NEW_TABLE..=DELETE_RULE).contains(&event.kind)
+                && message::find(event.attributes, TABLE).is_some_and(|name| !name.starts_with(TABLE_PREFIX.as_bytes()))
+        };
+        self.until(|| {
+            let mut datagram = [0; DATAGRAM_MAX];
+            let mut has_changed = false;
+            loop {
+                match net::recv(&self.events, &mut datagram, RecvFlags::empty()) {
+                    Ok((size, _)) => has_changed |= message::received(&datagram[..size]).any(is_foreign),
+                    Err(Errno::NOBUFS) => has_changed = true,
+                    Err(_) => return has_changed,
+                }
+            }
+        })
+        .await;
+    }
+
+    /// `read` takes all events from the socket, and returns whether the wait is over.
+    async fn until(&self, read: impl Fn() -> bool) {
+        while let Ok(mut ready) = self.events.readable().await {
             ready.clear_ready();
-            if self.is_missing() {
+            if read() {
                 return;
             }
         }
@@ -52,61 +79,76 @@ impl Watch {
         std::future::pending().await
     }
 
-    /// Whether the kernel lacks one of the tables.
+    /// Whether one of the places is missing or empty.
     pub fn is_missing(&self) -> bool {
-        self.requests.iter().any(|request| {
-            let mut answer = [0; 20];
-            // The kernel answers before `send` returns.
-            net::send(&self.questions, request, SendFlags::empty()).is_ok()
-                && net::recv(&self.questions, &mut answer, RecvFlags::empty()).is_ok()
-                && answer[4..6] == NLMSG_ERROR.to_ne_bytes()
-                && answer[16..] == (-Errno::NOENT.raw_os_error()).to_ne_bytes()
-        })
+        self.places.iter().any(|place| has_rules(place) == Some(false))
     }
 }
 
-pub(crate) fn socket(groups: u32) -> std::io::Result<OwnedFd> {
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(netlink::NETFILTER))?;
-    net::bind(&socket, &SocketAddrNetlink::new(0, groups))?;
-    Ok(socket)
-}
-
-/// The message that asks for a table: netlink's header, netfilter's header, and the name as an attribute.
-fn request(table: &str) -> Vec<u8> {
-    let (family, name) = table.split_once(' ').unwrap_or_default();
-    let family = if family == "ip6" { NFPROTO_IPV6 } else { NFPROTO_IPV4 };
-    let attribute = 4 + name.len() + 1;
-    let length = 20 + attribute.next_multiple_of(4);
-    let mut message = (length as u32).to_ne_bytes().to_vec();
-    message.extend([GET_TABLE, NLM_F_REQUEST, 0, 0, 0, 0].map(u16::to_ne_bytes).concat());
-    message.extend([family, 0, 0, 0]);
-    message.extend([attribute as u16, NFTA_TABLE_NAME].map(u16::to_ne_bytes).concat());
-    message.extend(name.bytes());
-    message.resize(length, 0);
-    message
+/// Whether a table (`ip NAME`, `ip6 NAME`) or a chain (`ip NAME CHAIN`) has a rule; `None` if the kernel does not say.
+pub fn has_rules(place: &str) -> Option<bool> {
+    let mut words = place.split(' ');
+    let family = if words.next()? == "ip6" { NFPROTO_IPV6 } else { NFPROTO_IPV4 };
+    let names: Vec<u8> =
+        words.zip([TABLE, CHAIN]).flat_map(|(name, number)| message::text_attribute(number, name)).collect();
+    // A new socket, because the rest of the list stays unread.
+    let socket = socket(0).ok()?;
+    net::send(&socket, &message::list_request(GET_RULE, family, &names), SendFlags::empty()).ok()?;
+    let mut head = [0; 6];
+    net::recv(&socket, &mut head, RecvFlags::empty()).ok()?;
+    match u16::from_ne_bytes([head[4], head[5]]) {
+        NEW_RULE => Some(true),
+        NLMSG_DONE => Some(false),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
+    use tokio::time::timeout;
+
     use super::*;
     use crate::apply::apply;
 
+    const RULES: &str = "flush ruleset
+        table ip coracle_one { chain a { accept; }; chain b { accept; }; }
+        table ip6 coracle_two { chain a { accept; }; }";
+    const PATIENCE: Duration = Duration::from_secs(30);
+
     #[test]
-    fn only_a_missing_table_is_reported() {
+    fn only_missing_rules_are_reported() {
         if !netns::privileged_with_nftables() {
             return;
         }
         netns::Space::new("watch").block_on(async || {
-            let watch = Watch::open(["ip one", "ip6 other"].map(str::to_owned)).unwrap();
-            for removal in ["flush ruleset", "delete table ip6 other"] {
-                apply("add table ip one\ndelete table ip one\nadd table ip one\nadd table ip6 other").await.unwrap();
-                assert!(tokio::time::timeout(Duration::ZERO, watch.removed()).await.is_err());
+            let watch = Watch::open(["ip coracle_one b", "ip6 coracle_two"].map(str::to_owned)).unwrap();
+            for removal in [
+                "flush ruleset",
+                "delete table ip6 coracle_two",
+                "flush table ip6 coracle_two",
+                "flush chain ip coracle_one b",
+            ] {
+                apply(RULES).await.unwrap();
+                assert!(timeout(Duration::ZERO, watch.removed()).await.is_err());
                 apply(removal).await.unwrap();
-                tokio::time::timeout(Duration::from_secs(30), watch.removed()).await.expect(removal);
+                timeout(PATIENCE, watch.removed()).await.expect(removal);
             }
+        });
+    }
+
+    #[test]
+    fn changes_of_our_tables_are_not_foreign() {
+        if !netns::privileged_with_nftables() {
+            return;
+        }
+        netns::Space::new("foreign").block_on(async || {
+            let watch = Watch::open([]).unwrap();
+            apply(RULES).await.unwrap();
+            assert!(timeout(Duration::ZERO, watch.foreign_change()).await.is_err());
+            apply("add table inet filter").await.unwrap();
+            timeout(PATIENCE, watch.foreign_change()).await.unwrap();
         });
     }
 }

@@ -166,19 +166,23 @@ pub async fn find_uplink(netlink: &Netlink, uplink: &Uplink, family: Family) -> 
 }
 
 /// The largest packet that pods with addresses of these families may send to other nodes. `None` on a machine whose only
-/// address is loopback, where the kernel's default is fine. If no uplink is known, pods must still run, so the usual MTU
-/// of links is assumed.
-pub async fn pod_mtu(uplink: &Uplink, backend: Backend, families: impl Iterator<Item = Family> + Clone) -> Option<u32> {
+/// address is loopback, where the kernel's default is fine. Fails if no uplink is known.
+pub async fn pod_mtu(
+    uplink: &Uplink,
+    backend: Backend,
+    families: impl Iterator<Item = Family>,
+) -> Result<Option<u32>, Error> {
     let (mut limits, mut failure) = (Vec::new(), None);
-    for family in families.clone() {
+    for family in families {
         match async { find_uplink(&Netlink::open()?, uplink, family).await }.await {
             Ok(found) => limits.extend(found.map(|(link, _)| link.mtu.saturating_sub(backend.overhead(family)))),
             Err(error) => failure = Some(error),
         }
     }
-    if let (true, Some(error)) = (limits.is_empty(), failure) {
-        tracing::warn!(%error, "cannot reach pods of other nodes");
-        limits.extend(families.map(|family| ETHERNET_MTU - backend.overhead(family)));
-    }
-    limits.into_iter().min()
+    failure.filter(|_| limits.is_empty()).map_or(Ok(limits.into_iter().min()), Err)
+}
+
+/// The MTU of pods on links of the usual size.
+pub fn usual_pod_mtu(backend: Backend, families: impl Iterator<Item = Family>) -> Option<u32> {
+    families.map(|family| ETHERNET_MTU - backend.overhead(family)).min()
 }

@@ -1,133 +1,124 @@
-//! Removes stale entries of connection tracking. UDP has no end of a connection, and SCTP clients often use the same port
-//! again. So the kernel would keep sending their packets to an endpoint that is gone, or to a Service that had no endpoint
-//! before.
+//! Finds the entries of connection tracking that disagree with new rules: they lead to an endpoint that is out of use, or
+//! they began before their Service had one. Follows `k8s.io/kubernetes/pkg/proxy/conntrack`, and adds SCTP and TCP
+//! connections without an answer, whose next SYN then finds an endpoint.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use families::{Family, HasFamily as _};
-use tokio::process::Command;
+use families::HasFamily as _;
+use ipnet::IpNet;
+use nft::conntrack::{Among, Flow};
 
 use crate::model::{PortRules, Protocol, Target};
 
-/// A set of entries to remove.
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Stale {
-    family: Family,
+/// A place at which clients reach a Service.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct Frontend {
     protocol: Protocol,
-    kind: Kind,
+    /// `None` for every address of the node.
+    address: Option<IpAddr>,
+    port: u16,
 }
 
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum Kind {
-    /// Entries translated from this Service address to this endpoint.
-    Address {
-        address: IpAddr,
-        endpoint: IpAddr,
-    },
-    NodePort {
-        port: u16,
-        endpoint: IpAddr,
-    },
-    /// Entries to this Service address that were not translated.
-    Untranslated {
-        address: IpAddr,
-        port: u16,
-    },
-    UntranslatedNodePort {
-        port: u16,
-    },
-    /// Connections to this endpoint that it has not answered.
-    Unanswered {
-        endpoint: IpAddr,
-    },
+/// The endpoints of a frontend.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+struct Endpoints {
+    /// For pods and the node itself.
+    inside: Vec<Target>,
+    outside: Vec<Target>,
 }
 
-impl Stale {
-    /// TCP connections that wait for an endpoint on a dead machine. Without its entry, the next SYN goes to another one.
-    pub fn unanswered(endpoint: IpAddr) -> Self {
-        Self { family: endpoint.family(), protocol: Protocol::Tcp, kind: Kind::Unanswered { endpoint } }
+impl Endpoints {
+    /// Whether all flows that were right for `before` still are.
+    fn extends(&self, before: &Self) -> bool {
+        [(&before.inside, &self.inside), (&before.outside, &self.outside)].into_iter().all(|(was, is)| {
+            was.is_empty() == is.is_empty() && was.iter().all(|target| is.binary_search(target).is_ok())
+        })
     }
+}
 
-    fn arguments(&self) -> String {
-        let family = match self.family {
-            Family::V4 => "",
-            Family::V6 => "-f ipv6 ",
+fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, Endpoints> {
+    let mut all = BTreeMap::new();
+    for port in ports {
+        let targets = |is_local: bool| {
+            let mut targets = if is_local { port.local.clone() } else { port.cluster.clone() };
+            targets.sort_unstable();
+            targets
         };
-        let which = match self.kind {
-            Kind::Address { address, endpoint } => format!("--orig-dst {address} --dst-nat {endpoint}"),
-            Kind::NodePort { port, endpoint } => format!("--orig-port-dst {port} --dst-nat {endpoint}"),
-            Kind::Untranslated { address, port } => format!("--orig-dst {address} --orig-port-dst {port}"),
-            Kind::UntranslatedNodePort { port } => format!("--orig-port-dst {port}"),
-            Kind::Unanswered { endpoint } => format!("--state SYN_SENT --dst-nat {endpoint}"),
+        let at = |address| Frontend { protocol: port.protocol, address, port: port.port };
+        let internal = Endpoints { inside: targets(port.internal_local), outside: targets(port.internal_local) };
+        let external = Endpoints { inside: targets(false), outside: targets(port.external_local) };
+        if let Some(exceptions) = &port.on_node_except {
+            all.insert(at(None), external.clone());
+            all.extend(exceptions.iter().map(|address| (at(Some(*address)), Endpoints::default())));
+        }
+        all.extend(port.cluster_ips.iter().map(|address| (at(Some(*address)), internal.clone())));
+        let addresses = port.external_ips.iter().chain(&port.load_balancer_ips);
+        all.extend(addresses.map(|address| (at(Some(*address)), external.clone())));
+        all.extend(port.node_port.map(|port| (Frontend { port, ..at(None) }, external)));
+    }
+    all
+}
+
+/// The frontends of one address family that may have stale entries, with their present endpoints.
+#[derive(Debug, Default)]
+pub struct Suspects(BTreeMap<Frontend, Endpoints>);
+
+impl Suspects {
+    /// Adds the frontends that are affected when a Service's ports change from `old` to `new`.
+    pub fn add(&mut self, old: &[PortRules], new: &[PortRules]) {
+        let old = frontends(old);
+        let new = frontends(new);
+        let none = Endpoints::default();
+        let endpoints = |all: &'_ BTreeMap<Frontend, Endpoints>, frontend: &Frontend| {
+            all.get(frontend).or(all.get(&Frontend { address: None, ..*frontend })).unwrap_or(&none).clone()
         };
-        format!("-D {family}-p {} {which}", self.protocol.as_str())
-    }
-}
-
-/// The entries that become stale when a Service's ports change from `old` to `new`.
-pub fn compute_stale(family: Family, old: &[PortRules], new: &[PortRules]) -> BTreeSet<Stale> {
-    let mut stale = BTreeSet::new();
-    let is_tracked = |port: &&PortRules| port.protocol != Protocol::Tcp;
-    let same = |ports: &'_ [PortRules], port: &PortRules| {
-        let is_same =
-            |p: &&PortRules| (p.protocol, &p.port_name, p.port) == (port.protocol, &port.port_name, port.port);
-        ports.iter().find(is_same).cloned()
-    };
-    let addresses = |p: &PortRules| {
-        let all = p.cluster_ips.iter().chain(&p.external_ips).chain(&p.load_balancer_ips);
-        all.copied().collect::<Vec<_>>()
-    };
-    for before in old.iter().filter(is_tracked) {
-        let after = same(new, before);
-        let remaining = after.as_ref().map(in_use).unwrap_or_default();
-        let lists = in_use(before).into_iter().zip(remaining);
-        let gone = lists.flat_map(|(was, is)| was.iter().filter(move |target| !is.contains(target)));
-        for endpoint in gone.map(|target| target.address) {
-            let at_addresses = addresses(before).into_iter().map(|address| Kind::Address { address, endpoint });
-            let kinds = at_addresses.chain(before.node_port.map(|port| Kind::NodePort { port, endpoint }));
-            stale.extend(kinds.map(|kind| Stale { family, protocol: before.protocol, kind }));
+        if old.keys().chain(new.keys()).all(|frontend| endpoints(&new, frontend).extends(&endpoints(&old, frontend))) {
+            return;
         }
-    }
-    for after in new.iter().filter(is_tracked).filter(|port| !port.cluster.is_empty()) {
-        if same(old, after).is_some_and(|before| before.cluster.is_empty()) {
-            let port = after.port;
-            let at_addresses = addresses(after).into_iter().map(|address| Kind::Untranslated { address, port });
-            let kinds = at_addresses.chain(after.node_port.map(|port| Kind::UntranslatedNodePort { port }));
-            stale.extend(kinds.map(|kind| Stale { family, protocol: after.protocol, kind }));
+        for frontend in old.into_keys() {
+            // Another Service may have taken it over.
+            self.0.entry(frontend).or_insert_with(|| endpoints(&new, &frontend));
         }
+        self.0.extend(new);
     }
-    stale
-}
 
-/// The endpoints for traffic to the cluster IP, from outside, and from pods to external addresses.
-pub fn in_use(port: &PortRules) -> [&[Target]; 3] {
-    [port.internal_local, port.external_local, false]
-        .map(|is_local| if is_local { &*port.local } else { &*port.cluster })
-}
+    fn is_stale(&self, flow: &Flow, pods: IpNet, is_local: impl Fn(IpAddr) -> bool) -> bool {
+        let at = |address| self.0.get(&Frontend { protocol: flow.protocol, address, port: flow.destination.port() });
+        let address = flow.destination.ip();
+        let on_node = || at(None).filter(|_| pods.family().includes(address) && is_local(address));
+        let Some(endpoints) = at(Some(address)).or_else(on_node) else { return false };
+        let is_inside = pods.contains(&flow.source.ip()) || is_local(flow.source.ip());
+        let targets = if is_inside { &endpoints.inside } else { &endpoints.outside };
+        let actual = flow.translated_destination;
+        if targets.is_empty() {
+            return actual != flow.destination;
+        }
+        targets.binary_search(&Target { address: actual.ip(), port: actual.port() }).is_err()
+    }
 
-/// Removes the entries with the `conntrack` program. If it is missing, that is logged once, and the entries expire by
-/// timeout.
-pub async fn clear(stale: &BTreeSet<Stale>) {
-    static MISSING: AtomicBool = AtomicBool::new(false);
-    for entry in stale {
-        let arguments = entry.arguments();
-        let mut command = Command::new("conntrack");
-        command.args(arguments.split(' ')).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        // The exit code only says whether such an entry existed.
-        if let Err(error) = command.status().await
-            && !MISSING.swap(true, Ordering::Relaxed)
+    /// Removes the stale entries. The new rules must be in force.
+    pub async fn clear(self, pods: IpNet) {
+        if self.0.is_empty() {
+            return;
+        }
+        let is_only_tcp = self.0.keys().all(|frontend| frontend.protocol == Protocol::Tcp);
+        let among = if is_only_tcp { Among::Unanswered } else { Among::All };
+        let removal = tokio::task::spawn_blocking(move || {
+            let is_local = netlink::address::local_test().map_err(std::io::Error::other)?;
+            nft::conntrack::remove(among, |flow| self.is_stale(flow, pods, &is_local))
+        });
+        if let Ok(Err(error)) = removal.await
+            && client::should_log("conntrack of Services")
         {
-            tracing::warn!(%error, "some clients of removed endpoints must wait for a timeout; install the conntrack package to avoid that");
+            tracing::warn!(%error, "cannot remove conntrack entries, so some clients of Services keep their old endpoint");
         }
     }
 }
 
 /// Raises two settings to kube-proxy's values. With the kernel's, a half-closed connection loses its translation after a
-/// minute, and a small machine runs out of entries.
-pub fn raise_limits() {
+/// minute, and a small machine runs out of entries. Only the first attempt logs a failure.
+pub fn raise_limits(is_first: bool) {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     for (name, least) in
         [("nf_conntrack_tcp_timeout_close_wait", 3600), ("nf_conntrack_max", (32_768 * cores).max(131_072))]
@@ -136,6 +127,7 @@ pub fn raise_limits() {
         let present = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<usize>().ok());
         if present.is_some_and(|present| (1..least).contains(&present))
             && let Err(error) = std::fs::write(&path, least.to_string())
+            && is_first
         {
             tracing::info!(%error, "cannot raise net.netfilter.{name} to {least}");
         }
@@ -146,18 +138,19 @@ pub fn raise_limits() {
 mod tests {
     use super::*;
 
-    fn port(protocol: Protocol, cluster_ip: &str, endpoints: &[&str]) -> PortRules {
+    fn port(endpoints: &[&str]) -> PortRules {
         let target = |text: &&str| Target { address: text.parse().expect("an address"), port: 53 };
         PortRules {
             namespace: "ns".into(),
             service: "dns".into(),
             port_name: String::new(),
-            protocol,
+            protocol: Protocol::Udp,
             port: 53,
             node_port: Some(30053),
-            cluster_ips: vec![cluster_ip.parse().expect("an address")],
+            cluster_ips: vec!["10.43.0.9".parse().expect("an address")],
             external_ips: vec![],
             load_balancer_ips: vec![],
+            on_node_except: None,
             source_ranges: None,
             affinity: None,
             internal_local: false,
@@ -167,60 +160,59 @@ mod tests {
         }
     }
 
+    const SERVICE: &str = "10.43.0.9:53";
+    const NODE: &str = "192.0.2.1";
+
+    /// Whether the change removes the entry of an outside client that sent to `to` and reached `actual`.
+    fn removes(old: &[PortRules], new: &[PortRules], to: &str, actual: &str) -> bool {
+        let mut suspects = Suspects::default();
+        suspects.add(old, new);
+        let source = "192.0.2.9:4000".parse().unwrap();
+        let flow = Flow {
+            protocol: Protocol::Udp,
+            source,
+            destination: to.parse().unwrap(),
+            translated_source: source,
+            translated_destination: actual.parse().unwrap(),
+        };
+        suspects.is_stale(&flow, "10.42.0.0/16".parse().unwrap(), |address| address.to_string() == NODE)
+    }
+
     #[test]
-    fn entries_become_stale_with_their_endpoint() {
-        let (v4, v6) = (Family::V4, Family::V6);
-        let (udp, sctp, tcp) = (Protocol::Udp, Protocol::Sctp, Protocol::Tcp);
-        type Texts = &'static [&'static str];
-        let cases: [(Family, Protocol, &str, Texts, Texts, Texts); 6] = [
-            (
-                v4,
-                udp,
-                "10.43.0.9",
-                &["10.42.0.1", "10.42.0.2"],
-                &["10.42.0.2"],
-                &[
-                    "-D -p udp --orig-dst 10.43.0.9 --dst-nat 10.42.0.1",
-                    "-D -p udp --orig-port-dst 30053 --dst-nat 10.42.0.1",
-                ],
-            ),
-            (
-                v6,
-                sctp,
-                "fd00::9",
-                &["fd01::1"],
-                &[],
-                &[
-                    "-D -f ipv6 -p sctp --orig-dst fd00::9 --dst-nat fd01::1",
-                    "-D -f ipv6 -p sctp --orig-port-dst 30053 --dst-nat fd01::1",
-                ],
-            ),
-            (
-                v6,
-                udp,
-                "fd00::9",
-                &[],
-                &["fd01::1"],
-                &["-D -f ipv6 -p udp --orig-dst fd00::9 --orig-port-dst 53", "-D -f ipv6 -p udp --orig-port-dst 30053"],
-            ),
-            (v4, udp, "10.43.0.9", &["10.42.0.1"], &["10.42.0.1", "10.42.0.2"], &[]),
-            (v4, udp, "10.43.0.9", &[], &[], &[]),
-            (v4, tcp, "10.43.0.9", &["10.42.0.1"], &[], &[]),
-        ];
-        for (family, protocol, address, before, after, expected) in cases {
-            let stale = compute_stale(family, &[port(protocol, address, before)], &[port(protocol, address, after)]);
-            let arguments: Vec<String> = stale.iter().map(Stale::arguments).collect();
-            assert_eq!(arguments, expected, "{before:?} to {after:?}");
+    fn entries_that_disagree_with_the_new_rules_are_stale() {
+        let one = || port(&["10.42.0.1"]);
+        let two = || port(&["10.42.0.2", "10.42.0.1"]);
+        let on_node =
+            |except: &[&str]| PortRules { on_node_except: except.iter().map(|it| it.parse().ok()).collect(), ..one() };
+        let external = || PortRules { external_ips: vec!["192.0.2.7".parse().unwrap()], ..one() };
+        let local = PortRules { external_local: true, local: one().cluster, ..two() };
+        let first = "10.42.0.1:53";
+        let second = "10.42.0.2:53";
+        for (what, old, new, to, actual, expected) in [
+            ("removed endpoint", Some(two()), Some(one()), SERVICE, second, true),
+            ("remaining endpoint", Some(two()), Some(one()), SERVICE, first, false),
+            ("node port", Some(two()), Some(one()), "192.0.2.1:30053", second, true),
+            ("port of another machine", None, Some(one()), "192.0.2.2:30053", "192.0.2.2:30053", false),
+            ("first endpoint", Some(port(&[])), Some(one()), SERVICE, SERVICE, true),
+            ("new Service", None, Some(one()), SERVICE, SERVICE, true),
+            ("endpoint that left during a restart", None, Some(one()), SERVICE, second, true),
+            ("endpoint that outlived a restart", None, Some(one()), SERVICE, first, false),
+            ("deleted Service", Some(one()), None, SERVICE, first, true),
+            ("new address", Some(one()), Some(external()), "192.0.2.7:53", "192.0.2.7:53", true),
+            ("removed address", Some(external()), Some(one()), "192.0.2.7:53", first, true),
+            ("policy Local", Some(two()), Some(local), "192.0.2.1:30053", second, true),
+            ("load balancer", Some(one()), Some(on_node(&[])), "192.0.2.1:53", "192.0.2.1:53", true),
+            ("new listener", Some(on_node(&[])), Some(on_node(&[NODE])), "192.0.2.1:53", first, true),
+            ("closed listener", Some(on_node(&[NODE])), Some(on_node(&[])), "192.0.2.1:53", "192.0.2.1:53", true),
+        ] {
+            assert_eq!(removes(old.as_slice(), new.as_slice(), to, actual), expected, "{what}");
         }
     }
 
     #[test]
-    fn entries_become_stale_with_a_local_endpoint_that_others_had_left_already() {
-        let after =
-            PortRules { internal_local: true, node_port: None, ..port(Protocol::Udp, "10.43.0.9", &["10.42.1.1"]) };
-        let before = PortRules { local: port(Protocol::Udp, "10.43.0.9", &["10.42.0.1"]).cluster, ..after.clone() };
-        let arguments: Vec<String> =
-            compute_stale(Family::V4, &[before], &[after]).iter().map(Stale::arguments).collect();
-        assert_eq!(arguments, ["-D -p udp --orig-dst 10.43.0.9 --dst-nat 10.42.0.1"]);
+    fn a_further_endpoint_costs_no_search() {
+        let mut suspects = Suspects::default();
+        suspects.add(&[port(&["10.42.0.1"])], &[port(&["10.42.0.2", "10.42.0.1"])]);
+        assert!(suspects.0.is_empty());
     }
 }

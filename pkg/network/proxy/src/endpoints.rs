@@ -6,37 +6,10 @@ use std::sync::Arc;
 
 use component_helpers::services::{Endpoint, EndpointSlice, HintedFor};
 use families::Family;
+use nft::Protocol;
 use reachability::Quality;
 
 use crate::node::ThisNode;
-
-/// A transport protocol in nft's spelling.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Protocol {
-    Tcp,
-    Udp,
-    Sctp,
-}
-
-impl Protocol {
-    /// Empty means TCP, the default of the API.
-    pub fn parse(text: &str) -> Option<Self> {
-        match text {
-            "TCP" | "" => Some(Self::Tcp),
-            "UDP" => Some(Self::Udp),
-            "SCTP" => Some(Self::Sctp),
-            _ => None,
-        }
-    }
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        }
-    }
-}
 
 /// An endpoint of a connection.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

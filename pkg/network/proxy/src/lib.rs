@@ -7,11 +7,14 @@
 //! It must not know where endpoints come from, nor the container runtime. Start reading at [`sync`], then [`rules`]
 //! (pure: Services and endpoints → rules) and [`ruleset`], the nftables tables.
 //!
-//! There is no polling, nothing is written while nothing changes, and a shutdown leaves the rules in place.
+//! It polls only sysctls and listening sockets, for which the kernel has no events. Nothing is written while nothing changes,
+//! and a shutdown leaves the rules in place.
 
 mod conntrack;
 mod endpoints;
 mod health;
+pub mod listeners;
+mod loopback;
 mod metrics;
 pub mod model;
 pub mod node;
@@ -32,6 +35,7 @@ use reachability::Peers;
 use tokio::sync::watch;
 
 pub use health::HEALTH_PORT;
+pub use loopback::RouteLocalnet;
 pub use nft::Error;
 
 /// The Node condition that is `True` while the proxy cannot apply its rules.
@@ -48,6 +52,7 @@ pub struct Config {
     pub cluster_cidr: PerFamily<IpNet>,
     /// Service addresses that a process on this node serves itself (those of the cluster DNS).
     pub own_addresses: BTreeSet<IpAddr>,
+    pub route_localnet: RouteLocalnet,
     /// Says which machines to avoid.
     pub peers: Peers,
     /// Receives whether the rules are in force, or why not.
@@ -55,7 +60,10 @@ pub struct Config {
 }
 
 /// Removes the rules of an earlier start, whose endpoints would go stale, from a node that has another proxy now.
-pub async fn remove_rules() {
+pub async fn remove_rules(route_localnet: RouteLocalnet) {
+    if let Err(error) = route_localnet.release() {
+        tracing::error!(%error, "cannot put back net.ipv4.conf.all.route_localnet; set it to 0 unless another proxy needs it");
+    }
     for family in Family::BOTH {
         nft::remove(&ruleset::table(family)).await;
     }

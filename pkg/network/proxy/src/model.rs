@@ -7,9 +7,10 @@ use std::sync::Arc;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
 use ipnet::IpNet;
+pub use nft::Protocol;
 
 use crate::endpoints;
-pub use crate::endpoints::{Protocol, Target};
+pub use crate::endpoints::Target;
 use crate::node::ThisNode;
 
 /// A Service with this label is served by another proxy.
@@ -31,6 +32,8 @@ pub struct PortRules {
     pub external_ips: Vec<IpAddr>,
     /// Load balancer addresses that the node serves itself.
     pub load_balancer_ips: Vec<IpAddr>,
+    /// If one of those is the node's, the load balancer also answers at the node's other addresses, except these.
+    pub on_node_except: Option<Vec<IpAddr>>,
     /// The clients that may use the load balancer addresses; `None` for all.
     pub source_ranges: Option<Vec<String>>,
     /// The duration of session affinity in seconds.
@@ -65,11 +68,14 @@ pub fn compute_ports(
     let proxied = service.status.load_balancer.ingress.iter().filter(|i| i.ip_mode != "Proxy");
     let mut load_balancer_ips = addresses(family, proxied.map(|ingress| &ingress.ip));
     node.add_translated(family, &mut load_balancer_ips);
+    let is_on_node = node.internal_ips.iter().chain(&node.external_ips).any(|ip| load_balancer_ips.contains(ip));
     let timeout = spec.session_affinity_config.as_ref().and_then(|c| c.client_ip.timeout_seconds);
     let affinity = (spec.session_affinity == "ClientIP").then(|| timeout.unwrap_or(AFFINITY_TIMEOUT_SECONDS));
     let ports = spec.ports.iter().filter_map(|port| {
         let protocol = Protocol::parse(&port.protocol)?;
         let (cluster, local) = endpoints::choose(family, slices, &port.name, protocol, node);
+        let taken = node.listeners.addresses(family, protocol, port.port).filter(|_| is_on_node);
+        let own = own_addresses.iter().copied().filter(|address| family.includes(*address));
         Some(PortRules {
             namespace: service.metadata.namespace.clone(),
             service: service.metadata.name.clone(),
@@ -80,6 +86,7 @@ pub fn compute_ports(
             cluster_ips: cluster_ips.clone(),
             external_ips: addresses(family, &spec.external_ips),
             load_balancer_ips: load_balancer_ips.clone(),
+            on_node_except: taken.map(|taken| taken.into_iter().chain(own).collect()),
             source_ranges: source_ranges(family, &service.source_ranges()),
             affinity,
             internal_local: spec.internal_traffic_policy == "Local",

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use families::Family;
 use reachability::Unreachable;
 
+use crate::listeners::Listeners;
 use crate::types::Node;
 
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -18,6 +19,7 @@ pub struct ThisNode {
     pub external_ips: Vec<IpAddr>,
     /// The machines that it cannot reach.
     pub unreachable: Unreachable,
+    pub listeners: Listeners,
 }
 
 impl ThisNode {
@@ -33,6 +35,7 @@ impl ThisNode {
             internal_ips: addresses("InternalIP"),
             external_ips: addresses("ExternalIP"),
             unreachable: Unreachable::default(),
+            listeners: Listeners::default(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! - `service-…`: any usable endpoint, chosen at random
 //! - `local-…`: an endpoint on this node
 //! - `external-…`: traffic from outside (node ports, external and load balancer IPs)
+//! - `on-node-…`: traffic for a load balancer at any address of the node
 //! - `endpoint-…`: a single endpoint, only with session affinity
 
 use std::fmt::Write as _;
@@ -120,6 +121,13 @@ impl<'a> Port<'a> {
         for address in &port.load_balancer_ips {
             self.out.insert(Map::ServiceIps, self.key(address), format!("goto {load_balancer}"));
         }
+        if let Some(exceptions) = &port.on_node_except {
+            let spared = exceptions.iter().map(|address| format!("{} daddr {address} accept", self.ip));
+            let rules = spared.chain([format!("goto {load_balancer}")]).collect();
+            let chain = self.chain("on-node", rules);
+            let key = format!("{} . {}", port.protocol.as_str(), port.port);
+            self.out.insert(Map::LoadBalancerPorts, key, format!("goto {chain}"));
+        }
         if let Some(node_port) = port.node_port {
             let key = format!("{} . {node_port}", port.protocol.as_str());
             self.out.insert(Map::NodePorts, key, format!("goto {external}"));
@@ -224,4 +232,29 @@ fn choose_by_rules(statements: Vec<String>) -> Vec<String> {
         left => format!("numgen random mod {left} 0 {statement}"),
     };
     statements.into_iter().enumerate().map(choose).collect()
+}
+
+/// A table with every kind of rule, to try nft and the kernel.
+pub fn trial_script(cluster_cidr: IpNet) -> String {
+    let address = |position| families::address_at(&cluster_cidr, position);
+    let targets: Vec<Target> = (1..).take(FEW + 1).map(|port| Target { address: address(1), port }).collect();
+    let ports = [(80, None), (81, Some(60))].map(|(port, affinity)| PortRules {
+        namespace: "default".into(),
+        service: "trial".into(),
+        port_name: format!("port-{port}"),
+        protocol: nft::Protocol::Tcp,
+        port,
+        node_port: Some(port),
+        cluster_ips: vec![address(2)],
+        external_ips: Vec::new(),
+        load_balancer_ips: vec![address(3)],
+        on_node_except: Some(vec![address(4)]),
+        source_ranges: Some(vec![cluster_cidr.to_string()]),
+        affinity,
+        internal_local: false,
+        external_local: true,
+        cluster: targets.clone(),
+        local: targets[..2].to_vec(),
+    });
+    crate::ruleset::to_script(&compute_ruleset(&ports, cluster_cidr), cluster_cidr)
 }

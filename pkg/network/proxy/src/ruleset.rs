@@ -22,6 +22,8 @@ pub enum Map {
     /// Like the two above, for Services without a usable endpoint.
     UnusableServiceIps,
     UnusableNodePorts,
+    /// Like node ports, for load balancers with an address of this node.
+    LoadBalancerPorts,
     /// Cluster IPs in use: connections to their other ports are rejected.
     ClusterIps,
     /// endpoint . endpoint: a pod that reaches itself through a Service needs another source address.
@@ -29,11 +31,12 @@ pub enum Map {
 }
 
 impl Map {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::ServiceIps,
         Self::NodePorts,
         Self::UnusableServiceIps,
         Self::UnusableNodePorts,
+        Self::LoadBalancerPorts,
         Self::ClusterIps,
         Self::Hairpin,
     ];
@@ -44,6 +47,7 @@ impl Map {
             Self::NodePorts => "service-nodeports",
             Self::UnusableServiceIps => "unusable-service-ips",
             Self::UnusableNodePorts => "unusable-nodeports",
+            Self::LoadBalancerPorts => "load-balancer-ports",
             Self::ClusterIps => "cluster-ips",
             Self::Hairpin => "hairpin",
         }
@@ -55,7 +59,7 @@ impl Map {
             Self::ServiceIps | Self::UnusableServiceIps => {
                 format!("map {name} {{ type {address} . inet_proto . inet_service : verdict; }}")
             }
-            Self::NodePorts | Self::UnusableNodePorts => {
+            Self::NodePorts | Self::UnusableNodePorts | Self::LoadBalancerPorts => {
                 format!("map {name} {{ type inet_proto . inet_service : verdict; }}")
             }
             Self::ClusterIps => format!("set {name} {{ type {address}; }}"),
@@ -78,30 +82,25 @@ pub fn to_script(ruleset: &Ruleset, cluster_cidr: IpNet) -> String {
     ruleset.to_script(&table(cluster_cidr.family()), &base(cluster_cidr))
 }
 
-/// Keeps out packets of other machines for 127.0.0.1, which the kernel accepts once node ports work there.
-const LOOPBACK_GUARD: &str = r#"    chain guard-loopback {
-        type filter hook prerouting priority raw; policy accept;
-        iifname != "lo" ip daddr 127.0.0.0/8 drop
-    }
-"#;
-
 /// The part of the table that does not depend on Services.
 ///
 /// `services` translates incoming connections and the node's own. Refusals are filter rules for connections that were
 /// not translated: for the node's own before the translation (`output` still sees the Service's address), for the rest
-/// in `forward` and `input`.
+/// in `forward` and `input`. Load balancers at the node's other addresses come after host ports and the ports that Docker
+/// publishes, and of the loopback addresses they take only 127.0.0.1.
 fn base(cluster_cidr: IpNet) -> String {
     let family = cluster_cidr.family();
     let (table, ip) = (table(family), nft::prefix(family));
     let maps: String = Map::ALL.iter().map(|map| format!("    {}\n", map.declaration(family))).collect();
     let (own, refuse, guard) = match family {
-        Family::V4 => ("fib daddr type local", "reject", LOOPBACK_GUARD),
+        Family::V4 => ("fib daddr type local", "reject", nft::LOOPBACK_GUARD),
         // Packets from ::1 cannot leave the node. And where client and rule are on one machine, the kernel loses ICMPv6
         // errors, but no resets: with them, clients would only learn of the refusal after a second.
         Family::V6 => {
             ("ip6 daddr != ::1 fib daddr type local", "meta l4proto tcp reject with tcp reset\n        reject", "")
         }
     };
+    let spare_loopback = if family == Family::V4 { "ip daddr != 127.0.0.2-127.255.255.255 " } else { "" };
     let refuse_other = if family == Family::V4 { refuse } else { "goto reject-chain" };
     format!(
         r#"table {table} {{
@@ -127,6 +126,14 @@ fn base(cluster_cidr: IpNet) -> String {
     chain nat-output {{
         type nat hook output priority -100; policy accept;
         jump services
+    }}
+    chain load-balancers-prerouting {{
+        type nat hook prerouting priority dstnat + 10; policy accept;
+        {own} meta l4proto . th dport vmap @load-balancer-ports
+    }}
+    chain load-balancers-output {{
+        type nat hook output priority -85; policy accept;
+        {spare_loopback}{own} meta l4proto . th dport vmap @load-balancer-ports
     }}
     chain nat-postrouting {{
         type nat hook postrouting priority srcnat - 5; policy accept;

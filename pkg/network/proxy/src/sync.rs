@@ -1,8 +1,7 @@
 //! The loop: changes mark Services as dirty; a moment later their rules are recomputed and the difference is applied.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::net::IpAddr;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use client::{Change, Index, ObjectKey, Scope, Store};
@@ -10,12 +9,14 @@ use component_base::Shutdown;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
 use nft::Error;
-use reachability::{Quality, Unreachable};
+use reachability::Unreachable;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::conntrack::{self, Stale};
+use crate::conntrack;
 use crate::health::HealthPorts;
+use crate::listeners::Listeners;
+use crate::loopback;
 use crate::metrics;
 use crate::model::compute_ports;
 use crate::node::ThisNode;
@@ -30,8 +31,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The first and the longest delay after a failed transaction.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(8);
-/// The number of lost endpoints whose waiting connections get another one. Each costs a process.
-const UNANSWERED_MAX: usize = 256;
+/// The interval between two looks at the sysctls and the listening sockets.
+const HOST_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let services = config.informers.get::<Service>(Scope::all());
@@ -39,28 +40,30 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let nodes = config.informers.get::<Node>(Scope::object("", &config.node_name));
     let (mut service_changes, mut slice_changes) = (services.subscribe(), slices.subscribe());
     let mut node_changes = nodes.subscribe();
+    let guard = config.cluster_cidr.get(Family::V4).map(|_| loopback::GUARD.to_owned());
+    let tables = nft::Watch::open(config.cluster_cidr.families().map(ruleset::table).chain(guard))?;
     // Wait for the complete lists first: the rules of an earlier run are better than half of the new ones.
-    let synced = async { tokio::join!(services.synced(), slices.synced(), nodes.synced()) };
-    if shutdown.race(synced).await.is_none() {
-        return Ok(());
-    }
-    for family in Family::BOTH {
-        match config.cluster_cidr.get(family) {
-            Some(_) if family == Family::V4 => allow_loopback_node_ports(),
-            Some(_) => {}
-            // The cluster may have had this family before.
-            None => nft::remove(&ruleset::table(family)).await,
+    loop {
+        follow_guard(&config);
+        tokio::select! {
+            () = shutdown.triggered() => return Ok(()),
+            _ = async { tokio::join!(services.synced(), slices.synced(), nodes.synced()) } => break,
+            () = tables.removed() => {}
         }
+    }
+    // The cluster may have had another family before.
+    for family in Family::BOTH.into_iter().filter(|family| config.cluster_cidr.get(*family).is_none()) {
+        nft::remove(&ruleset::table(family)).await;
     }
     let by_service = slices.store().index("service", |slice: &EndpointSlice| {
         slice.proxied_service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
     });
     let node = ThisNode::new(&config.node_name, nodes.store().get("", &config.node_name).as_deref());
     let mut unreachable = config.peers.subscribe();
-    let tables = nft::Watch::open(config.cluster_cidr.families().map(ruleset::table))?;
     let mut proxy = Proxy::new(config, node, services.store(), by_service);
     proxy.on_peers(&slices.store());
     let mut due = Instant::now();
+    let mut next_look = due + HOST_INTERVAL;
     loop {
         let change = tokio::select! {
             () = shutdown.triggered() => return Ok(()),
@@ -68,10 +71,15 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             Some(change) = slice_changes.next() => Some(services_of(&change)),
             Some(change) = node_changes.next() => Some(proxy.on_node(change.new.as_deref())),
             Ok(()) = unreachable.changed() => Some(proxy.on_peers(&slices.store())),
-            () = tables.removed(), if proxy.tables.iter().all(Table::is_applied) => {
-                tracing::warn!("another program removed the rules of Services; restoring them");
-                proxy.tables.iter_mut().for_each(Table::forget_applied);
+            () = tables.removed() => {
+                proxy.on_rules_removed();
                 Some(Vec::new())
+            }
+            () = tokio::time::sleep_until(next_look) => {
+                next_look = Instant::now() + HOST_INTERVAL;
+                follow_guard(&proxy.config);
+                conntrack::raise_limits(false);
+                Some(proxy.read_listeners().await)
             }
             () = tokio::time::sleep_until(due), if proxy.is_dirty() => None,
         };
@@ -93,14 +101,15 @@ fn services_of(change: &Change<EndpointSlice>) -> Vec<ObjectKey> {
     slices.filter_map(|s| Some(ObjectKey::new(&s.metadata.namespace, s.proxied_service()?))).collect()
 }
 
-/// Node ports work on 127.0.0.1 only if the kernel lets such packets leave the host; `guard-loopback` keeps others out.
-fn allow_loopback_node_ports() {
-    let path = "/proc/sys/net/ipv4/conf/all/route_localnet";
-    if std::fs::read_to_string(path).is_ok_and(|value| value.trim() == "1") {
-        return;
-    }
-    if let Err(error) = std::fs::write(path, "1") {
-        tracing::info!(%error, "node ports will not work on 127.0.0.1: cannot set net.ipv4.conf.all.route_localnet");
+fn follow_guard(config: &Config) {
+    static LOGGED: Once = Once::new();
+    let setting = &config.route_localnet;
+    let outcome =
+        if config.cluster_cidr.get(Family::V4).is_some() { setting.follow_guard() } else { setting.release() };
+    if let Err(error) = outcome {
+        LOGGED.call_once(
+            || tracing::warn!(%error, "cannot set net.ipv4.conf.all.route_localnet, which Services on 127.0.0.1 need"),
+        );
     }
 }
 
@@ -112,10 +121,8 @@ struct Proxy {
     dirty: HashSet<ObjectKey>,
     /// One for each address family of the cluster.
     tables: Vec<Table>,
-    stale: BTreeSet<Stale>,
-    unanswered: BTreeSet<Stale>,
-    /// The endpoints of each Service on dead machines. One that is deleted by force leaves its slice at once.
-    lost: HashMap<ObjectKey, Vec<IpAddr>>,
+    /// The Services with an address of a load balancer, whose rules depend on the listening sockets.
+    load_balancers: HashSet<ObjectKey>,
     health: HealthPorts,
     /// The ports to serve, each with its Service and the number of endpoints on this node.
     health_ports: BTreeMap<u16, (ObjectKey, usize)>,
@@ -133,9 +140,7 @@ impl Proxy {
             slices,
             dirty,
             tables,
-            stale: BTreeSet::new(),
-            unanswered: BTreeSet::new(),
-            lost: HashMap::new(),
+            load_balancers: HashSet::new(),
             health: HealthPorts::default(),
             health_ports: BTreeMap::new(),
             retry: RETRY_MIN,
@@ -148,8 +153,11 @@ impl Proxy {
 
     /// Returns the Services that a change of this node affects: all, if its zone or its addresses changed.
     fn on_node(&mut self, node: Option<&Node>) -> Vec<ObjectKey> {
-        let node =
-            ThisNode { unreachable: self.node.unreachable.clone(), ..ThisNode::new(&self.config.node_name, node) };
+        let node = ThisNode {
+            unreachable: self.node.unreachable.clone(),
+            listeners: self.node.listeners.clone(),
+            ..ThisNode::new(&self.config.node_name, node)
+        };
         if node == self.node {
             return Vec::new();
         }
@@ -174,6 +182,45 @@ impl Proxy {
         affected
     }
 
+    fn on_rules_removed(&mut self) {
+        follow_guard(&self.config);
+        if self.tables.iter().all(Table::is_applied) {
+            tracing::warn!("another program removed the rules of Services; restoring them");
+        }
+        self.tables.iter_mut().for_each(Table::forget_applied);
+    }
+
+    /// Returns the load balancers if the machine's listening sockets changed.
+    async fn read_listeners(&mut self) -> Vec<ObjectKey> {
+        if self.load_balancers.is_empty() {
+            return Vec::new();
+        }
+        match tokio::task::spawn_blocking(Listeners::read).await {
+            Ok(listeners) if listeners != self.node.listeners => {
+                self.node.listeners = listeners;
+                self.load_balancers.iter().cloned().collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Takes the Services to compute. A new load balancer needs the present listeners.
+    async fn take_dirty(&mut self) -> HashSet<ObjectKey> {
+        let mut dirty = std::mem::take(&mut self.dirty);
+        let mut has_new = false;
+        for key in &dirty {
+            if self.services.get_key(key).is_some_and(|service| !service.status.load_balancer.ingress.is_empty()) {
+                has_new |= self.load_balancers.insert(key.clone());
+            } else {
+                self.load_balancers.remove(key);
+            }
+        }
+        if has_new {
+            dirty.extend(self.read_listeners().await);
+        }
+        dirty
+    }
+
     /// Returns whether the outcome differs from the last one.
     fn report(&self, outcome: Result<(), String>) -> bool {
         self.config.health.send_if_modified(|health| health.replace(outcome) != *health)
@@ -182,7 +229,7 @@ impl Proxy {
     /// Runs one transaction; returns the delay before the next.
     async fn sync(&mut self, shutdown: &Shutdown) -> Duration {
         let started = Instant::now();
-        let dirty = std::mem::take(&mut self.dirty);
+        let dirty = self.take_dirty().await;
         let changed = dirty.len();
         dirty.iter().for_each(|key| self.compute(key));
         let script: String = self.tables.iter_mut().filter_map(Table::take_script).collect();
@@ -198,33 +245,20 @@ impl Proxy {
                 return self.retry;
             }
             self.retry = RETRY_MIN;
+            follow_guard(&self.config);
             if self.report(Ok(())) {
                 // The kernel has these settings only once rules have loaded its connection tracking.
-                conntrack::raise_limits();
+                conntrack::raise_limits(true);
             }
             metrics::SYNC_SECONDS.observe(started.elapsed().as_secs_f64());
             tracing::debug!(changed, bytes = script.len(), elapsed = ?started.elapsed(), "synced rules");
         }
-        if !self.unanswered.is_empty() {
-            let unanswered = std::mem::take(&mut self.unanswered);
-            tokio::spawn(async move { conntrack::clear(&unanswered).await });
+        for table in &mut self.tables {
+            table.clear_stale_flows().await;
         }
-        conntrack::clear(&std::mem::take(&mut self.stale)).await;
         self.health.update(&self.health_ports, shutdown);
         // On a busy cluster, rules take at most a third of the time.
         (started.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX)
-    }
-
-    fn unreachable_endpoints(&self, slices: &[Arc<EndpointSlice>]) -> Vec<IpAddr> {
-        let endpoints = slices.iter().flat_map(|slice| &slice.endpoints);
-        endpoints
-            .filter_map(|endpoint| {
-                let is_lost = |address: &IpAddr| {
-                    self.node.unreachable.quality(&endpoint.node_name, *address) == Quality::Unreachable
-                };
-                endpoint.address().filter(is_lost)
-            })
-            .collect()
     }
 
     fn compute(&mut self, key: &ObjectKey) {
@@ -233,21 +267,11 @@ impl Proxy {
             Some(_) => self.slices.get(&format!("{}/{}", key.namespace, key.name)),
             None => Vec::new(),
         };
-        let now = self.unreachable_endpoints(&slices);
-        let lost: BTreeSet<IpAddr> = self.lost.remove(key).into_iter().flatten().chain(now.iter().copied()).collect();
-        if !now.is_empty() {
-            self.lost.insert(key.clone(), now);
-        }
         for table in &mut self.tables {
             let ports = service
                 .as_ref()
                 .map(|service| compute_ports(table.family(), service, &slices, &self.node, &self.config.own_addresses));
-            let used: Vec<IpAddr> = lost.iter().copied().filter(|endpoint| table.uses(key, *endpoint)).collect();
-            self.stale.append(&mut table.set(key, ports.unwrap_or_default()));
-            // The only endpoint of a Service stays in use until another one is ready, and collects entries until then.
-            let dropped = used.into_iter().filter(|endpoint| !table.uses(key, *endpoint));
-            let room = UNANSWERED_MAX - self.unanswered.len();
-            self.unanswered.extend(dropped.take(room).map(Stale::unanswered));
+            table.set(key, ports.unwrap_or_default());
         }
         self.compute_health(key, service.as_deref(), &slices);
     }

@@ -3,14 +3,13 @@
 //! A change costs only work on the rules of the changed Services, however many others there are.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::ObjectKey;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 
-use crate::conntrack::{self, Stale};
+use crate::conntrack::Suspects;
 use crate::model::PortRules;
 use crate::rules::compute_ruleset;
 use crate::ruleset::{self, Map, Ruleset};
@@ -32,6 +31,7 @@ pub struct Table {
     claims: BTreeSet<(Map, String, Arc<ObjectKey>)>,
     /// Whether the kernel has the rules of the last script.
     is_applied: bool,
+    suspects: Suspects,
 }
 
 impl Table {
@@ -42,6 +42,7 @@ impl Table {
             changed: Before::new(),
             claims: BTreeSet::new(),
             is_applied: false,
+            suspects: Suspects::default(),
         }
     }
 
@@ -58,30 +59,28 @@ impl Table {
         self.is_applied = false;
     }
 
-    /// Replaces the ports of a Service. Returns the entries of connection tracking that become stale.
-    pub fn set(&mut self, key: &ObjectKey, ports: Vec<PortRules>) -> BTreeSet<Stale> {
+    /// Replaces the ports of a Service.
+    pub fn set(&mut self, key: &ObjectKey, ports: Vec<PortRules>) {
         let (key, old) = match self.computed.remove_entry(key) {
             Some((key, computed)) if computed.ports == ports => {
                 self.computed.insert(key, computed);
-                return BTreeSet::new();
+                return;
             }
             Some((key, computed)) => (key, Some(computed)),
             None => (Arc::new(key.clone()), None),
         };
         let old_ports = old.as_ref().map(|computed| computed.ports.as_slice()).unwrap_or_default();
-        let stale = conntrack::compute_stale(self.family(), old_ports, &ports);
+        self.suspects.add(old_ports, &ports);
         self.changed.entry(key.clone()).or_insert_with(|| old.map(|computed| computed.rules).unwrap_or_default());
         if !ports.is_empty() {
             let rules = compute_ruleset(&ports, self.cluster_cidr);
             self.computed.insert(key, Computed { ports, rules });
         }
-        stale
     }
 
-    /// Whether the rules of the Service send connections to this endpoint.
-    pub fn uses(&self, key: &ObjectKey, endpoint: IpAddr) -> bool {
-        let ports = self.computed.get(key).into_iter().flat_map(|computed| &computed.ports);
-        ports.flat_map(conntrack::in_use).flatten().any(|target| target.address == endpoint)
+    /// Removes the entries of connection tracking that disagree with the last script, once that is applied.
+    pub async fn clear_stale_flows(&mut self) {
+        std::mem::take(&mut self.suspects).clear(self.cluster_cidr).await;
     }
 
     /// Returns the script with all changes since the last one, or `None` if there are none.
@@ -91,6 +90,8 @@ impl Table {
         let mut old = self.effective(&changed, &touched);
         self.update_claims(&changed);
         if !std::mem::replace(&mut self.is_applied, true) {
+            // Flows may have begun while there were no rules.
+            self.computed.values().for_each(|computed| self.suspects.add(&[], &computed.ports));
             return Some(ruleset::to_script(&self.all(), self.cluster_cidr));
         }
         let mut new = self.effective(&Before::new(), &touched);
@@ -191,6 +192,7 @@ mod tests {
             cluster_ips: vec![address(100 + cluster)],
             external_ips: vec![address(200 + external)],
             load_balancer_ips: Vec::new(),
+            on_node_except: (external == 2).then(Vec::new),
             source_ranges: None,
             affinity: sticky.then_some(60),
             internal_local: false,

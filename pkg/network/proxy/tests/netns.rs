@@ -72,6 +72,7 @@ impl Net {
             cluster_ips: vec![self.address("10.43.0.9")],
             external_ips: vec![],
             load_balancer_ips: vec![],
+            on_node_except: None,
             source_ranges: None,
             affinity: None,
             internal_local: false,
@@ -292,6 +293,42 @@ fn own_address(net: Net) {
     }
     serve(PortRules { load_balancer_ips: vec![net.address("172.21.0.1")], ..port(&[]) });
     assert_eq!(outside.ask(at), "refused", "no endpoints");
+}
+
+#[test]
+fn a_load_balancer_answers_at_every_address_of_its_node() {
+    in_both_families(every_address);
+}
+
+fn every_address(net: Net) {
+    let node = Space::new(net, "every");
+    let pod = Space::beside(&node, "ea", "10.98.0.2", "10.98.0.1");
+    node.forward();
+    node.set("ipv4/conf/all/route_localnet", "1");
+    pod.serve("pod");
+    node.serve("node");
+    let balanced = || PortRules {
+        port: 8080,
+        load_balancer_ips: vec![net.address("172.21.0.1")],
+        on_node_except: Some(Vec::new()),
+        ..net.port(&["10.98.0.2"])
+    };
+    node.nft(&net.script(&[balanced()]));
+    let vpn = Space::beside(&node, "vpn", "172.22.0.2", "172.22.0.1");
+    let at = "172.22.0.1:8080";
+    assert_eq!(vpn.ask(at), "pod 10.98.0.1", "an address that is newer than the rules");
+    if net.0 == Family::V4 {
+        assert_eq!(node.ask("127.0.0.1:8080"), "pod 10.98.0.1");
+        assert_eq!(node.ask("127.0.0.53:8080"), "node 127.0.0.1");
+    }
+    for (port, answer) in [
+        (PortRules { external_local: true, ..balanced() }, "pod 172.22.0.2"),
+        (PortRules { source_ranges: Some(vec![net.range("172.21.0.0/24").to_string()]), ..balanced() }, "timeout"),
+        (PortRules { on_node_except: Some(vec![net.address("172.22.0.1")]), ..balanced() }, "node 172.22.0.2"),
+    ] {
+        node.nft(&net.script(&[port]));
+        assert_eq!(vpn.ask(at), answer);
+    }
 }
 
 /// A Service whose only endpoint is on another node, to which its range is routed.

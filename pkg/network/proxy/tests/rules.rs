@@ -301,3 +301,21 @@ fn each_family_has_its_own_rules() {
     assert!(chain(&v4, "firewall").unwrap().starts_with("drop\n"));
     assert!(chain(&v6, "firewall").unwrap().starts_with("ip6 saddr != { 2001:db8:1::/48 } drop\n"));
 }
+
+#[test]
+fn only_a_load_balancer_of_this_node_takes_its_free_addresses() {
+    for (published, listener, expected) in [
+        ("172.21.0.1", "0.0.0.0:22", "Some([10.43.0.10])"),
+        ("198.51.100.1", "127.0.0.1:80", "Some([127.0.0.1, 10.43.0.10])"),
+        ("172.21.0.1", "0.0.0.0:80", "None"),
+        ("172.21.0.2", "0.0.0.0:22", "None"),
+    ] {
+        let mut service = service(json!({ "type": "LoadBalancer" }));
+        service.status =
+            serde_json::from_value(json!({ "loadBalancer": { "ingress": [{ "ip": published }] } })).unwrap();
+        let mut node = here();
+        node.listeners.0.insert((nft::Protocol::Tcp, listener.parse().unwrap()));
+        let ports = compute_ports(Family::V4, &service, &[], &node, &["10.43.0.10".parse().unwrap()].into());
+        assert_eq!(format!("{:?}", ports[0].on_node_except), expected, "{published} {listener}");
+    }
+}

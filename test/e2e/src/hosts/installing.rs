@@ -241,6 +241,7 @@ fn traces(host: &Host) -> anyhow::Result<Vec<String>> {
     look("ip -o link", &|line| ["cni0", "coracle.1", "veth"].iter().any(|name| line.contains(name)))?;
     look("ip -o address show dev lo", &|line| line.contains("10.43."))?;
     look("ip route show", &|line| line.contains("proto 67") || line.contains("10.42."))?;
+    look("grep -H . /proc/sys/net/ipv4/conf/all/route_localnet", &|line| line.ends_with(":1"))?;
     look("nft list tables", &|line| line.contains("coracle"))?;
     look("ps -eo pid,args", &|line| {
         let ours = ["containerd-shim", "containerd --config", "/pause", "coracle server"];

@@ -118,6 +118,7 @@ fn without_dns(k: &Kubectl, server: &mut Host, agent: &mut Host) -> anyhow::Resu
     disable(server, "dns,proxy")?;
     eventually(LIMIT, || {
         ensure!(!server.run("nft list tables")?.contains("coracle_proxy"), "the rules of Services stay");
+        server.run("grep -qx 0 /proc/sys/net/ipv4/conf/all/route_localnet").context("route_localnet stays on")?;
         Ok(())
     })?;
     k.until(LIMIT, "-n kube-system get services,endpointslices -o name", |names| !names.contains("kube-dns")).map(drop)

@@ -1,0 +1,38 @@
+//! firewalld, which rejects traffic that no zone allows.
+
+use std::path::Path;
+
+use families::PerFamily;
+use ipnet::IpNet;
+
+use super::program::answer;
+
+/// Adds the pod ranges to the zone `trusted`, both now and permanently, and records them in `note`. Returns whether
+/// firewalld runs.
+pub fn trust(cluster: &PerFamily<IpNet>, note: &Path) -> bool {
+    if answer("firewall-cmd", &["--state"]).is_none() {
+        return false;
+    }
+    for range in cluster.iter() {
+        for lasting in [&[][..], &["--permanent"]] {
+            let ask = |verb: &str| {
+                let source = format!("--{verb}-source={range}");
+                answer("firewall-cmd", &[lasting, &["--zone=trusted", &source]].concat())
+            };
+            if ask("query").is_some() {
+                continue;
+            }
+            match ask("add") {
+                Some(_) => {
+                    tracing::info!(cluster = %range, ?lasting, "added the pod range to firewalld's zone trusted");
+                    let _ = std::fs::write(note, cluster.to_string().replace(',', "\n"));
+                }
+                None => tracing::warn!(
+                    "firewalld blocks pod traffic; allow it with: \
+                     firewall-cmd --permanent --zone=trusted --add-source={range} && firewall-cmd --reload"
+                ),
+            }
+        }
+    }
+    true
+}
