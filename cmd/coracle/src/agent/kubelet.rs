@@ -52,6 +52,7 @@ pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::
     config.pod_pids_max = options.containers.pod_pids_max();
     config.image_gc = options.images.collection();
     config.credential_providers = Arc::new(options.images.providers(&node.data_dir)?);
+    config.docker_config_files = kubelet_images::images::docker_config_files(&config.root_dir);
     let unmet = kubelet::preconditions::unmet(&config, options.containers.demands());
     if !unmet.is_empty() {
         bail!("{}", unmet.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n       "));

@@ -38,7 +38,8 @@ async fn import(remote: &Remote, file: &Path, root_dir: &Path) -> anyhow::Result
         shown.inc(bytes);
     });
     let names =
-        import::one(&remote.containerd(), remote, copy.as_ref().map_or(file, |copy| copy.path()), progress).await;
+        import::one(&remote.containerd(), remote, copy.as_ref().map_or(file, |copy| copy.path()), root_dir, progress)
+            .await;
     bar.finish_and_clear();
     let names = names.with_context(|| file.display().to_string())?;
     import::keep(root_dir, &names)?;

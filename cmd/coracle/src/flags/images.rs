@@ -148,7 +148,7 @@ pub struct ImageArguments {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ImageCommand {
-    /// Import the images of an archive from docker save, or of an OCI archive; gzip and zstd work
+    /// Import the images of an archive from docker save, or of an OCI archive; gzip, zstd, bzip2 and lz4 work
     Import {
         /// The archive, or - for standard input
         file: PathBuf,

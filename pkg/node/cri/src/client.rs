@@ -8,7 +8,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use crate::containerd::Containerd;
+use crate::containerd::{Containerd, Lease, in_namespace};
 use crate::service::{EventStream, ExecOutput, ImageService, Result, RuntimeService};
 use crate::v1::image_service_client::ImageServiceClient;
 use crate::v1::runtime_service_client::RuntimeServiceClient;
@@ -18,8 +18,6 @@ use crate::{Error, events, v1};
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Creating a sandbox includes running the network plugins.
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
-/// The runtime ends a pull whose connection stops delivering data; this limit only catches pulls that hang forever.
-const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The largest message: a list of everything on a full node.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
@@ -255,9 +253,10 @@ impl ImageService for Remote {
         image: &str,
         auth: Option<v1::AuthConfig>,
         sandbox_config: Option<v1::PodSandboxConfig>,
+        lease: Option<&Lease>,
     ) -> Result<String> {
         let request = v1::PullImageRequest { image: Some(image_spec(image)), auth, sandbox_config };
-        Ok(call("pull_image", PULL_TIMEOUT, self.images().pull_image(request)).await?.image_ref)
+        Ok(call("pull_image", Duration::MAX, self.images().pull_image(in_namespace(request, lease)?)).await?.image_ref)
     }
 
     async fn remove_image(&self, image: &str) -> Result<()> {

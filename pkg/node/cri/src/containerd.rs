@@ -1,4 +1,4 @@
-//! containerd's content store and image store, which image import needs and CRI does not expose.
+//! containerd's content store and image store, which imports and the progress of pulls need and CRI does not expose.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 
 use crate::bytes_source;
 use crate::containerd_proto::{content, images, leases};
-use crate::service::Result;
+use crate::error::Result;
 use crate::{Error, v1};
 
 /// The containerd namespace of CRI's images.
@@ -27,12 +27,20 @@ pub struct Descriptor {
 /// A handle to containerd's services; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Containerd {
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
-/// Keeps blobs alive until [`Containerd::end_lease`], or for an hour if this process dies.
+/// Keeps blobs alive until [`Containerd::end_lease`], or until it expires.
 #[derive(Clone, Debug)]
 pub struct Lease(String);
+
+/// What the calls with one lease have written or found.
+#[derive(Clone, Debug)]
+pub struct Leased {
+    /// The digests of complete blobs.
+    pub blobs: Vec<String>,
+    pub snapshots: usize,
+}
 
 impl Containerd {
     pub(crate) fn new(channel: Channel) -> Self {
@@ -57,12 +65,53 @@ impl Containerd {
         Ok(())
     }
 
+    /// The leases whose ids begin with `prefix`.
+    pub async fn leases(&self, prefix: &str) -> Result<Vec<Lease>> {
+        let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
+        let all = client.list(in_namespace(leases::ListRequest {}, None)?).await?.into_inner().leases;
+        Ok(all.into_iter().filter(|lease| lease.id.starts_with(prefix)).map(|lease| Lease(lease.id)).collect())
+    }
+
+    pub async fn leased(&self, lease: &Lease) -> Result<Leased> {
+        let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
+        let request = leases::ListResourcesRequest { id: lease.0.clone() };
+        let all = client.list_resources(in_namespace(request, None)?).await?.into_inner().resources;
+        let snapshots = all.iter().filter(|resource| resource.r#type.starts_with("snapshots/")).count();
+        let blobs =
+            all.into_iter().filter(|resource| resource.r#type == "content").map(|resource| resource.id).collect();
+        Ok(Leased { blobs, snapshots })
+    }
+
+    /// Puts a blob under the lease if it exists. Otherwise that of a removed image could be collected at any moment.
+    async fn hold_blob(&self, lease: &Lease, digest: &str) -> Result<bool> {
+        if !self.has_blob(digest).await? {
+            return Ok(false);
+        }
+        let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
+        let resource = Some(leases::Resource { id: digest.to_owned(), r#type: "content".to_owned() });
+        client.add_resource(in_namespace(leases::AddResourceRequest { id: lease.0.clone(), resource }, None)?).await?;
+        self.has_blob(digest).await
+    }
+
+    /// The bytes so far of each blob that is being written, by a reference that ends with its digest.
+    pub async fn unfinished_blobs(&self) -> Result<Vec<(String, u64)>> {
+        let mut client = content::content_client::ContentClient::new(self.channel.clone());
+        let all =
+            client.list_statuses(in_namespace(content::ListStatusesRequest {}, None)?).await?.into_inner().statuses;
+        Ok(all.into_iter().map(|status| (status.r#ref, status.offset.unsigned_abs())).collect())
+    }
+
     pub async fn has_blob(&self, digest: &str) -> Result<bool> {
+        Ok(self.blob_labels(digest).await?.is_some())
+    }
+
+    /// `None` if the blob is missing.
+    pub async fn blob_labels(&self, digest: &str) -> Result<Option<BTreeMap<String, String>>> {
         let mut client = content::content_client::ContentClient::new(self.channel.clone());
         let request = content::InfoRequest { digest: digest.to_owned() };
         match client.info(in_namespace(request, None)?).await {
-            Ok(_) => Ok(true),
-            Err(status) if status.code() == tonic::Code::NotFound => Ok(false),
+            Ok(answer) => Ok(Some(answer.into_inner().info.unwrap_or_default().labels)),
+            Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
         }
     }
@@ -84,7 +133,7 @@ impl Containerd {
         data: bytes_source::Source,
         labels: BTreeMap<String, String>,
     ) -> Result<()> {
-        if self.has_blob(digest).await? {
+        if self.hold_blob(lease, digest).await? {
             return self.label_blob(lease, digest, labels).await;
         }
         let reference = format!("coracle-{digest}");

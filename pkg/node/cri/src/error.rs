@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub type Result<T> = std::result::Result<T, Error>;
+
 /// A failed call. The runtime's own message is kept unchanged, because users search for it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

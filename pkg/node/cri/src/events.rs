@@ -1,4 +1,4 @@
-//! Container events, from whichever source the runtime offers.
+//! Events of containers and images, from whichever source the runtime offers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use tonic::transport::Channel;
 
-use crate::containerd::in_namespace;
+use crate::containerd::{Containerd, in_namespace};
 use crate::containerd_proto::events as wire;
 use crate::service::{EventStream, Result};
 use crate::{Error, v1};
@@ -63,11 +63,9 @@ fn from_cri_event(event: v1::ContainerEventResponse) -> Event {
 
 /// containerd's event service. Its response begins with the first event, which may come long after the subscription or
 /// be lost before it. So marker events are sent until one comes back, which proves that the subscription works.
-pub(crate) async fn from_containerd(channel: Channel) -> Result<EventStream> {
+async fn subscribe(channel: Channel, topics: &[&str]) -> Result<tonic::Streaming<wire::Envelope>> {
     let mut client = wire::events_client::EventsClient::new(channel.clone());
-    // All other changes result from our own calls.
-    let filters =
-        ["/tasks/exit", "/tasks/oom", MARK].map(|topic| format!("namespace==k8s.io,topic==\"{topic}\"")).to_vec();
+    let filters = topics.iter().chain([&MARK]).map(|topic| format!("namespace==k8s.io,topic==\"{topic}\"")).collect();
     let subscribed = async {
         tokio::select! {
             answer = client.subscribe(wire::SubscribeRequest { filters }) => Ok(answer?.into_inner()),
@@ -75,7 +73,20 @@ pub(crate) async fn from_containerd(channel: Channel) -> Result<EventStream> {
         }
     };
     let stream = tokio::time::timeout(SUBSCRIBE_MAX, subscribed).await;
-    let stream = stream.map_err(|_| Error::DeadlineExceeded(SUBSCRIBE_MAX))??;
+    stream.map_err(|_| Error::DeadlineExceeded(SUBSCRIBE_MAX))?
+}
+
+impl Containerd {
+    /// Has an item whenever a name of an image may have been added, moved or removed.
+    pub async fn image_events(&self) -> Result<stream::BoxStream<'static, Result<()>>> {
+        let events = subscribe(self.channel.clone(), &["/images/create", "/images/update", "/images/delete"]).await?;
+        Ok(events.map_ok(drop).map_err(Into::into).boxed())
+    }
+}
+
+pub(crate) async fn from_containerd(channel: Channel) -> Result<EventStream> {
+    // All other changes result from our own calls.
+    let stream = subscribe(channel, &["/tasks/exit", "/tasks/oom"]).await?;
     let events = stream.filter_map(|item| async move {
         match item {
             Ok(envelope) => from_envelope(&envelope).map(Ok),

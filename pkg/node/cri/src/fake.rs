@@ -413,6 +413,7 @@ impl ImageService for Fake {
         image: &str,
         _auth: Option<v1::AuthConfig>,
         _sandbox: Option<v1::PodSandboxConfig>,
+        _lease: Option<&crate::containerd::Lease>,
     ) -> Result<String> {
         self.record("pull_image", image)?;
         self.add_image(image);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 
-use crate::v1;
-use crate::{Error, Event};
+use crate::containerd::Lease;
+pub use crate::error::Result;
+use crate::{Event, v1};
 
-pub type Result<T> = std::result::Result<T, Error>;
 /// Live events. After an error the stream ends; the caller then subscribes again and checks everything once.
 pub type EventStream = BoxStream<'static, Result<Event>>;
 
@@ -67,12 +67,14 @@ pub trait RuntimeService: Send + Sync + 'static {
 pub trait ImageService: Send + Sync + 'static {
     async fn list_images(&self) -> Result<Vec<v1::Image>>;
     async fn image_status(&self, image: &str) -> Result<Option<v1::Image>>;
-    /// Returns the reference (digest) of the pulled image.
+    /// Returns the reference (digest) of the pulled image. The call has no time limit; dropping it ends the pull.
+    /// containerd keeps what it writes under `lease`.
     async fn pull_image(
         &self,
         image: &str,
         auth: Option<v1::AuthConfig>,
         sandbox: Option<v1::PodSandboxConfig>,
+        lease: Option<&Lease>,
     ) -> Result<String>;
     async fn remove_image(&self, image: &str) -> Result<()>;
     async fn image_fs_info(&self) -> Result<Vec<v1::FilesystemUsage>>;

@@ -1,46 +1,52 @@
-//! Pulls images according to their policy: in parallel, each only once, with a growing delay after failures.
+//! Gives pods their images according to the pull policy, with a growing delay after failures.
+//! Follows `k8s.io/kubernetes/pkg/kubelet/images`.
+//!
+//! Each pod has a demand for an image that it lacks. Demands share the pulls of `pulls`, which try the `sources` and
+//! are limited by `progress`.
 
 mod credentials;
+mod docker_config;
+mod node_images;
+mod progress;
 mod providers;
+mod pulls;
 mod records;
 mod sharing;
+mod sources;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use apimachinery::image::{default_pull_policy, normalize};
 use cri::containerd::Containerd;
 use cri::{ImageService, v1};
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Pod, Secret};
+use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::backoff::Backoff;
 use kubelet_base::names::reason;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::Waiting;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
-use self::credentials::credentials;
+pub use self::credentials::{Keyring, docker_config_files};
+pub use self::node_images::SandboxImageError;
+pub use self::progress::Progress;
 pub use self::providers::{CredentialProviders, ProvidersError};
-use self::records::{Credential, Records};
+pub use self::pulls::PullError;
+use self::pulls::{Pulls, Request};
+use self::records::Records;
 use crate::peers::Peers;
+use crate::{containerd, names};
 
-/// The number of concurrent pulls; more would only share the same bandwidth.
-const PARALLEL_PULLS: usize = 5;
-
-type Pull = Shared<BoxFuture<'static, Result<String, PullError>>>;
-
-/// A failed pull. All containers that wait for the pull get a clone.
-#[derive(Clone, Debug, thiserror::Error)]
-enum PullError {
-    /// With the failures of the other sources.
-    #[error("{0}{others}", others = .1.iter().map(|other| format!("; {other}")).collect::<String>())]
-    Runtime(Arc<cri::Error>, Vec<String>),
-    #[error("the kubelet no longer pulls images")]
-    Closed,
-}
+/// A pull shows its image a moment before it ends. If it goes on for longer, the image came another way.
+const PULL_END_GRACE: Duration = Duration::from_secs(2);
 
 /// The result of requesting an image.
 #[derive(Debug)]
@@ -55,55 +61,69 @@ pub enum Outcome {
 #[derive(Default)]
 pub struct Sources {
     pub providers: Arc<CredentialProviders>,
-    /// Other nodes, and the store that takes their images.
-    pub peers: Option<(Peers, Containerd)>,
+    /// The places of the node's Docker logins.
+    pub docker_config_files: Vec<PathBuf>,
+    pub peers: Option<Peers>,
+    pub containerd: Option<Containerd>,
+    /// The settings of containerd, if it is the private one.
+    pub private: Option<containerd::Options>,
 }
 
-/// One pull.
-struct Request {
-    image: String,
-    credentials: Vec<Credential>,
-    sandbox: v1::PodSandboxConfig,
-    /// The pull policy `Always` asks for the registry's word on the tag and the login.
-    needs_registry: bool,
+/// A pod's wait for an image. Dropping it gives up the pod's share in the pull.
+struct Demand {
+    /// The result of the pull; `None` once the pod only waits for the image to arrive another way.
+    pull: Option<Arc<OnceLock<Result<(), PullError>>>>,
+    _task: AbortOnDropHandle<()>,
 }
 
 /// The images of this node.
 pub struct Images {
     service: Arc<dyn ImageService>,
-    pulls: Mutex<HashMap<String, Pull>>,
+    /// By pod and image.
+    demands: Mutex<HashMap<String, Demand>>,
     /// The last failed pull, by pod and image.
     failures: Mutex<HashMap<String, (Timestamp, String)>>,
     backoff: Backoff,
-    slots: Arc<Semaphore>,
+    pulls: Pulls,
     records: Records,
     sources: Sources,
     /// Held while an image comes from a peer: containerd takes one writer for a blob.
     fetching: tokio::sync::Mutex<()>,
+    /// Held while the pause image is written, for the same reason.
+    restoring: tokio::sync::Mutex<()>,
+    /// Whether each image came from a registry, by its id.
+    origins: Mutex<HashMap<String, bool>>,
+    /// Signals that the runtime may have other images than before.
+    changes: watch::Sender<()>,
     pulled: Notify,
 }
 
-/// Reports the progress of a pull in Events.
+/// Reports the progress of a pull in Events, and wakes the pod.
 pub trait PullObserver: Send + Sync {
     fn pulling(&self, image: &str);
-    fn pulled(&self, image: &str, took: std::time::Duration, size: u64);
+    fn progressed(&self, image: &str, progress: &Progress);
+    fn pulled(&self, image: &str, took: Duration, size: u64);
     fn present(&self, image: &str);
     fn failed(&self, image: &str, error: &str);
     fn backing_off(&self, image: &str);
+    /// [`Images::ensure`] has a new answer.
+    fn wake(&self);
 }
 
 impl Images {
     pub fn new(service: Arc<dyn ImageService>, root_dir: &Path, sources: Sources) -> Arc<Self> {
-        let slots = Arc::new(Semaphore::new(PARALLEL_PULLS));
         Arc::new(Self {
             service,
-            pulls: Mutex::default(),
+            demands: Mutex::default(),
             failures: Mutex::default(),
             backoff: Backoff::kubernetes(),
-            slots,
+            pulls: Pulls::default(),
             records: Records::open(root_dir),
             sources,
             fetching: tokio::sync::Mutex::default(),
+            restoring: tokio::sync::Mutex::default(),
+            origins: Mutex::default(),
+            changes: watch::Sender::default(),
             pulled: Notify::new(),
         })
     }
@@ -123,192 +143,183 @@ impl Images {
     }
 
     /// The delay before the next pull, if the last one failed.
-    pub fn retry_in(&self, pod: &Pod, image: &str) -> Option<std::time::Duration> {
-        let key = failure_key(pod, image);
+    pub fn retry_in(&self, pod: &Pod, image: &str) -> Option<Duration> {
+        let key = demand_key(pod, image);
         let failed = self.failures.lock().get(&key).map(|(at, _)| *at)?;
         self.backoff.remaining(&key, failed, Timestamp::now()).map(|(left, _)| left)
     }
 
-    /// Ensures that a container's image is present, without waiting for a pull. `done` is called when a started pull
-    /// ends.
+    /// Ensures that a container's image is present, without waiting for a pull.
     pub async fn ensure(
         self: &Arc<Self>,
         pod: &Pod,
         container: &Container,
-        secrets: &[Arc<Secret>],
+        keyring: &Keyring,
         sandbox: &v1::PodSandboxConfig,
         observer: &Arc<dyn PullObserver>,
-        done: impl Fn() + Send + 'static,
     ) -> Outcome {
+        self.drop_outdated_demands(pod);
         let name = container.image.as_deref().unwrap_or_default();
-        let Some(image) = apimachinery::image::normalize(name) else {
+        let Some(image) = normalize(name) else {
             let message = format!(
                 "Failed to apply default image tag \"{name}\": couldn't parse image name \"{name}\": invalid reference format"
             );
             return failed(reason::INVALID_IMAGE, message);
         };
-        let key = failure_key(pod, &image);
-        let under_way = self.pulls.lock().get(&key).cloned();
-        if let Some(pull) = under_way {
-            return match pull.now_or_never() {
-                None => Outcome::Pulling,
-                Some(result) => self.finished(&key, name, &image, result).await,
-            };
-        }
-        let present = match self.service.image_status(&image).await {
-            Ok(present) => present,
-            Err(error) => return failed("ImageInspectError", format!("Failed to inspect image \"{name}\": {error}")),
+        let key = demand_key(pod, &image);
+        let policy = container.image_pull_policy.as_deref().unwrap_or_else(|| default_pull_policy(name));
+        let request = Request {
+            credentials: keyring.credentials(&image),
+            sandbox: Some(sandbox.clone()),
+            needs_registry: policy == "Always" && !names::is_own(&image),
+            image,
         };
-        let credentials = credentials(&image, secrets);
-        let present = present.filter(|found| self.records.allow(&image, &found.id, &credentials));
-        let policy =
-            container.image_pull_policy.as_deref().unwrap_or_else(|| apimachinery::image::default_pull_policy(name));
-        match (policy, present) {
-            ("Never", None) => {
-                let message = format!("Container image \"{name}\" is not present with pull policy of Never");
-                observer.failed(name, &message);
-                failed(reason::IMAGE_NEVER_PULL, message)
-            }
-            ("Never" | "IfNotPresent", Some(image)) => {
-                observer.present(name);
-                Outcome::Present(image)
-            }
-            (policy, _) => {
-                let request =
-                    Request { image, credentials, sandbox: sandbox.clone(), needs_registry: policy == "Always" };
-                self.pull(name, &key, request, observer, done)
-            }
+        let pull = self.demands.lock().get(&key).and_then(|demand| demand.pull.clone());
+        let outcome = match pull.as_deref().map(OnceLock::get) {
+            Some(None) => Outcome::Pulling,
+            Some(Some(result)) => self.finished(&key, name, &request.image, result).await,
+            None => match self.usable(&request).await {
+                Err(error) => inspect_failed(name, &error),
+                Ok(Some(image)) => {
+                    observer.present(name);
+                    Outcome::Present(image)
+                }
+                Ok(None) if policy == "Never" => {
+                    let message = format!("Container image \"{name}\" is not present with pull policy of Never");
+                    observer.failed(name, &message);
+                    failed(reason::IMAGE_NEVER_PULL, message)
+                }
+                Ok(None) => self.demand_pull(name, &key, request.clone(), observer.clone()),
+            },
+        };
+        match outcome {
+            Outcome::Pulling => {}
+            Outcome::Present(_) => drop(self.demands.lock().remove(&key)),
+            Outcome::Failed(_) => self.wake_at_arrival(key, request, observer.clone()),
+        }
+        outcome
+    }
+
+    /// The image of a pod can be changed while it is being pulled.
+    fn drop_outdated_demands(&self, pod: &Pod) {
+        let volumes = pod.pod_spec().volumes.iter().flatten();
+        let wanted: Vec<String> = (pod.all_containers().filter_map(|container| container.image.as_deref()))
+            .chain(pod.ephemeral_containers().iter().filter_map(|container| container.image.as_deref()))
+            .chain(volumes.filter_map(|volume| volume.image.as_ref()?.reference.as_deref()))
+            .filter_map(|name| Some(demand_key(pod, &normalize(name)?)))
+            .collect();
+        let prefix = demand_key(pod, "");
+        self.demands.lock().retain(|key, _| !key.starts_with(&prefix) || wanted.contains(key));
+    }
+
+    async fn find(&self, image: &str) -> Result<Option<v1::Image>, cri::Error> {
+        match (self.service.image_status(image).await?, names::alias(image)) {
+            (None, Some(alias)) => self.service.image_status(&alias).await,
+            (found, _) => Ok(found),
         }
     }
 
-    /// Starts a pull, unless the last one failed only recently.
-    fn pull(
+    /// The image, if the request can have it without a pull.
+    async fn usable(&self, request: &Request) -> Result<Option<v1::Image>, cri::Error> {
+        let found = self.find(&request.image).await?;
+        Ok(found.filter(|found| !request.needs_registry && self.records.allow(found, &request.credentials)))
+    }
+
+    /// Waits until the request can have its image without a pull.
+    async fn arrival(&self, request: &Request) {
+        let mut changes = self.changes.subscribe();
+        while !matches!(self.usable(request).await, Ok(Some(_))) {
+            // Cannot fail: `self` has the sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    fn wake_at_arrival(self: &Arc<Self>, key: String, request: Request, observer: Arc<dyn PullObserver>) {
+        let images = self.clone();
+        let task = tokio::spawn(async move {
+            images.arrival(&request).await;
+            observer.wake();
+        });
+        self.demands.lock().insert(key, Demand { pull: None, _task: AbortOnDropHandle::new(task) });
+    }
+
+    /// Starts or joins a pull, unless the pod's last one failed only recently.
+    fn demand_pull(
         self: &Arc<Self>,
         name: &str,
         key: &str,
         request: Request,
-        observer: &Arc<dyn PullObserver>,
-        done: impl Fn() + Send + 'static,
+        observer: Arc<dyn PullObserver>,
     ) -> Outcome {
-        let now = Timestamp::now();
         let before = self.failures.lock().get(key).cloned();
         if let Some((at, error)) = before
-            && self.backoff.remaining(key, at, now).is_some()
+            && self.backoff.remaining(key, at, Timestamp::now()).is_some()
         {
             observer.backing_off(name);
             return failed(reason::IMAGE_PULL_BACKOFF, format!("Back-off pulling image \"{name}\": {error}"));
         }
         observer.pulling(name);
-        let (images, observer) = (self.clone(), observer.clone());
-        let owned_name = name.to_owned();
-        let pull: BoxFuture<'static, Result<String, PullError>> = async move {
-            let _slot = images.slots.acquire().await.map_err(|_| PullError::Closed)?;
-            let started = std::time::Instant::now();
-            let result = images.obtain(request).await;
-            match &result {
-                Ok(reference) => {
-                    let size = images.service.image_status(reference).await.ok().flatten().map_or(0, |i| i.size);
-                    observer.pulled(&owned_name, started.elapsed(), size);
-                    images.pulled.notify_one();
-                }
-                Err(error) => observer.failed(&owned_name, &format!("Failed to pull image \"{owned_name}\": {error}")),
-            }
-            result
-        }
-        .boxed();
-        let pull = pull.shared();
-        self.pulls.lock().insert(key.to_owned(), pull.clone());
-        tokio::spawn(async move {
-            let _ = pull.await;
-            done();
+        let images = self.clone();
+        let name = name.to_owned();
+        let result = Arc::new(OnceLock::new());
+        let pull = Some(result.clone());
+        let task = tokio::spawn(async move {
+            // Cannot fail: only this task sets it.
+            let _ = result.set(images.pull_for_pod(&name, &request, &*observer).await);
+            observer.wake();
         });
+        self.demands.lock().insert(key.to_owned(), Demand { pull, _task: AbortOnDropHandle::new(task) });
         Outcome::Pulling
     }
 
-    /// Gets an image from its registry or from another node. A digest means the same everywhere, so peers come first. For
-    /// a tag, the node believes a peer only if the registry fails.
-    async fn obtain(&self, request: Request) -> Result<String, PullError> {
-        let Request { image, mut credentials, sandbox, needs_registry } = request;
-        let (asks_first, asks_last) = (!needs_registry && image.contains('@'), !needs_registry && !image.contains('@'));
-        let mut failures = Vec::new();
-        if asks_first && let Some(id) = self.fetch(&image, &credentials, &mut failures).await {
-            return Ok(id);
-        }
-        let (of_node, failed) = self.sources.providers.credentials(&image).await;
-        credentials.extend(of_node);
-        failures.extend(failed);
-        let error = match self.pull_with(&image, &credentials, &sandbox).await {
-            Ok(reference) => return Ok(reference),
-            Err(error) => error,
+    async fn pull_for_pod(
+        self: &Arc<Self>,
+        name: &str,
+        request: &Request,
+        observer: &dyn PullObserver,
+    ) -> Result<(), PullError> {
+        let started = Instant::now();
+        let imported = async {
+            self.arrival(request).await;
+            tokio::time::sleep(PULL_END_GRACE).await;
         };
-        if asks_last && let Some(id) = self.fetch(&image, &credentials, &mut failures).await {
-            return Ok(id);
+        let result = tokio::select! {
+            result = self.pull(request, |progress| observer.progressed(name, progress)) => result,
+            () = imported => {
+                observer.present(name);
+                return Ok(());
+            }
+        };
+        match &result {
+            Ok(()) => {
+                let size = self.find(&request.image).await.ok().flatten().map_or(0, |image| image.size);
+                observer.pulled(name, started.elapsed(), size);
+            }
+            Err(error) => observer.failed(name, &format!("Failed to pull image \"{name}\": {error}")),
         }
-        Err(PullError::Runtime(Arc::new(error), failures))
+        result
     }
 
-    /// Tries each matching credential, or none if there are none, and records the one that works.
-    async fn pull_with(
-        &self,
-        image: &str,
-        credentials: &[Credential],
-        sandbox: &v1::PodSandboxConfig,
-    ) -> Result<String, cri::Error> {
-        let mut untried = credentials.iter();
-        let mut credential = untried.next();
-        // A failed pull must not lock pods out of an image that was imported.
-        let is_new = credential.is_some() && self.service.image_status(image).await?.is_none();
-        if is_new {
-            self.records.begin(image);
+    async fn finished(&self, key: &str, name: &str, image: &str, result: &Result<(), PullError>) -> Outcome {
+        if let Err(error) = result {
+            let now = Timestamp::now();
+            self.backoff.next(key, now);
+            self.failures.lock().insert(key.to_owned(), (now, format!("{}: {error}", reason::IMAGE_PULL)));
+            return failed(reason::IMAGE_PULL, format!("failed to pull and unpack image \"{name}\": {error}"));
         }
-        loop {
-            let auth = credential.map(|credential| credential.auth.clone());
-            let error = match self.service.pull_image(image, auth, Some(sandbox.clone())).await {
-                Ok(reference) => {
-                    if let Some(found) = self.service.image_status(image).await? {
-                        self.records.pulled(image, &found.id, credential);
-                    }
-                    return Ok(reference);
-                }
-                Err(error) => error,
-            };
-            credential = untried.next();
-            if credential.is_none() {
-                if is_new && matches!(self.service.image_status(image).await, Ok(None)) {
-                    self.records.failed(image);
-                }
-                return Err(error);
-            }
+        self.backoff.reset(key);
+        self.failures.lock().remove(key);
+        match self.find(image).await {
+            Ok(Some(image)) => Outcome::Present(image),
+            Ok(None) => failed("ImageInspectError", format!("image \"{name}\" is gone again after it was pulled")),
+            Err(error) => inspect_failed(name, &error),
         }
     }
 
-    async fn finished(&self, key: &str, name: &str, image: &str, result: Result<String, PullError>) -> Outcome {
-        self.pulls.lock().remove(key);
-        match result {
-            Err(error) => {
-                let now = Timestamp::now();
-                self.backoff.next(key, now);
-                self.failures.lock().insert(key.to_owned(), (now, format!("{}: {error}", reason::IMAGE_PULL)));
-                failed(reason::IMAGE_PULL, format!("failed to pull and unpack image \"{name}\": {error}"))
-            }
-            Ok(_) => {
-                self.backoff.reset(key);
-                self.failures.lock().remove(key);
-                match self.service.image_status(image).await {
-                    Ok(Some(image)) => Outcome::Present(image),
-                    Ok(None) => {
-                        failed("ImageInspectError", format!("image \"{name}\" is gone again after it was pulled"))
-                    }
-                    Err(error) => failed("ImageInspectError", format!("Failed to inspect image \"{name}\": {error}")),
-                }
-            }
-        }
-    }
-
-    /// Forgets the pulls of a pod.
+    /// Forgets a pod, and ends the pulls that no other pod waits for.
     pub fn forget(&self, uid: &str) {
         let prefix = format!("{uid}/");
-        self.pulls.lock().retain(|key, _| !key.starts_with(&prefix));
+        self.demands.lock().retain(|key, _| !key.starts_with(&prefix));
         self.failures.lock().retain(|key, _| !key.starts_with(&prefix));
         self.backoff.forget(&prefix);
     }
@@ -318,6 +329,10 @@ fn failed(reason: &str, message: String) -> Outcome {
     Outcome::Failed(Waiting { reason: reason.to_owned(), message })
 }
 
-fn failure_key(pod: &Pod, image: &str) -> String {
+fn inspect_failed(name: &str, error: &cri::Error) -> Outcome {
+    failed("ImageInspectError", format!("Failed to inspect image \"{name}\": {error}"))
+}
+
+fn demand_key(pod: &Pod, image: &str) -> String {
     format!("{}/{image}", pod.uid())
 }

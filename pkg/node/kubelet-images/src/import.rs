@@ -1,13 +1,13 @@
 //! Imports images without a registry: the embedded pause image, and archives.
 
 mod archive;
+mod compression;
 mod docker;
 pub mod folder;
 pub(crate) mod oci;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,11 @@ use std::time::Duration;
 use cri::ImageService;
 use cri::bytes_source::Source;
 use cri::containerd::{Containerd, Descriptor, LEASE_LIFETIME, Lease, cri_image_labels};
+use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 pub use self::folder::{imported, keep};
+use crate::names::{alias, repository};
 use crate::pause;
 
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +34,10 @@ pub enum Error {
     Containerd(#[from] cri::Error),
     #[error("not an image archive: {0}")]
     Format(String),
+    #[error(
+        "the archive names no image; save the image by its name and tag instead of its id, as in `docker save web:dev`"
+    )]
+    Unnamed,
     /// Another node does not deliver an image.
     #[error("{0}")]
     Peer(String),
@@ -95,15 +101,26 @@ async fn wait_visible(images: &dyn ImageService, name: &str) {
     }
 }
 
-/// Ensures that the pause image is present.
-pub async fn pause(containerd: &Containerd, images: &dyn ImageService) -> Result<(), Error> {
+/// Ensures that the pause image is present and whole. `turn` is held while it is written.
+pub(crate) async fn pause(
+    containerd: &Containerd,
+    images: &dyn ImageService,
+    turn: &tokio::sync::Mutex<()>,
+) -> Result<(), Error> {
     let image = pause::image().map_err(io_error("building the pause image"))?;
     let target = Descriptor {
         media_type: image.manifest.media_type.to_owned(),
         digest: image.manifest.digest.clone(),
         size: i64::try_from(image.manifest.data.len()).unwrap_or(0),
     };
-    if containerd.image(pause::IMAGE).await?.as_ref() != Some(&target) {
+    let names = [pause::IMAGE.to_owned()].into_iter().chain(alias(pause::IMAGE));
+    let names: Vec<_> = names.map(|name| (name, target.clone())).collect();
+    let (targets, blobs) = tokio::try_join!(
+        try_join_all(names.iter().map(|(name, _)| containerd.image(name))),
+        try_join_all([&image.layer, &image.config, &image.manifest].map(|blob| containerd.has_blob(&blob.digest))),
+    )?;
+    if blobs.contains(&false) || targets.iter().any(|found| found.as_ref() != Some(&target)) {
+        let _turn = turn.lock().await;
         let references = oci::manifest_references(&image.config.digest, std::slice::from_ref(&image.layer.digest));
         let leaf = |blob: pause::Blob| Part {
             digest: blob.digest,
@@ -112,7 +129,7 @@ pub async fn pause(containerd: &Containerd, images: &dyn ImageService) -> Result
         };
         let manifest = Part { digest: image.manifest.digest, source: Source::memory(image.manifest.data), references };
         let parts = vec![leaf(image.layer), leaf(image.config), manifest];
-        write(containerd, parts, &[(pause::IMAGE.to_owned(), target)], true).await?;
+        write(containerd, parts, &names, true).await?;
     }
     wait_visible(images, pause::IMAGE).await;
     Ok(())
@@ -121,16 +138,18 @@ pub async fn pause(containerd: &Containerd, images: &dyn ImageService) -> Result
 /// Receives the number of bytes that an import has just written, and the size of all of its blobs.
 pub type Progress = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
-/// Imports one archive; returns the names of its images.
+/// Imports one archive; returns the names of its images. It is decompressed in `scratch_dir`, as `/tmp` may be in memory.
 pub async fn one(
     containerd: &Containerd,
     images: &dyn ImageService,
     path: &Path,
+    scratch_dir: &Path,
     progress: Progress,
 ) -> Result<Vec<String>, Error> {
     let owned = path.to_owned();
-    let contents = tokio::task::spawn_blocking(move || archive::read(&owned)).await;
-    let archive::Contents { parts, names } = contents.map_err(|e| Error::Format(e.to_string()))??;
+    let scratch_dir = scratch_dir.to_owned();
+    let contents = tokio::task::spawn_blocking(move || archive::read(&owned, &scratch_dir)).await;
+    let archive::Contents { parts, names, .. } = contents.map_err(|e| Error::Format(e.to_string()))??;
     let total: u64 = parts.iter().map(|part| part.source.size).sum();
     let observed = |part: Part| {
         let progress = progress.clone();
@@ -151,18 +170,23 @@ pub(crate) async fn add(
     write(containerd, parts, names, false).await?;
     for (name, target) in names {
         wait_visible(images, name).await;
-        name_by_id(containerd, images, name, target).await?;
+        add_other_names(containerd, images, name, target).await?;
     }
     Ok(())
 }
 
-/// Gives an image its id as a second name, as a pull does. containerd finds the image of a volume by that name.
-async fn name_by_id(
+/// Gives an image the names that a pull would: `NAME@DIGEST`, and its id, by which containerd finds the image of a volume.
+async fn add_other_names(
     containerd: &Containerd,
     images: &dyn ImageService,
     name: &str,
     target: &Descriptor,
 ) -> Result<(), Error> {
+    for other in other_names(name, &target.digest) {
+        if containerd.image(&other).await?.as_ref() != Some(target) {
+            containerd.put_image(&other, target, cri_image_labels(false)).await?;
+        }
+    }
     let Some(image) = images.image_status(name).await? else { return Ok(()) };
     if containerd.image(&image.id).await?.is_none() {
         containerd.put_image(&image.id, target, cri_image_labels(false)).await?;
@@ -170,36 +194,10 @@ async fn name_by_id(
     Ok(())
 }
 
-/// The full name as stored by containerd and CRI: with the registry and, for Docker's official images, `library/`.
-pub fn full_name(name: &str) -> String {
-    let tagged = apimachinery::image::normalize(name).unwrap_or_else(|| name.to_owned());
-    match tagged.split_once('/') {
-        None => format!("docker.io/library/{tagged}"),
-        Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => tagged,
-        Some(_) => format!("docker.io/{tagged}"),
-    }
-}
-
-/// The file itself, or a temporary file with its decompressed contents.
-pub(crate) fn open_plain(path: &Path) -> Result<fs::File, Error> {
-    let mut file = fs::File::open(path).map_err(io_error("opening the archive"))?;
-    let mut magic = [0u8; 4];
-    let read = file.read(&mut magic).map_err(io_error("reading the archive"))?;
-    io::Seek::rewind(&mut file).map_err(io_error("reading the archive"))?;
-    let gzip = read >= 2 && magic.starts_with(&[0x1f, 0x8b]);
-    let zstd = read == 4 && magic == [0x28, 0xb5, 0x2f, 0xfd];
-    if !gzip && !zstd {
-        return Ok(file);
-    }
-    let mut plain = tempfile::tempfile().map_err(io_error("creating a temporary file"))?;
-    if gzip {
-        io::copy(&mut flate2::read::MultiGzDecoder::new(file), &mut plain)
-    } else {
-        zstd::stream::read::Decoder::new(file).and_then(|mut decoder| io::copy(&mut decoder, &mut plain))
-    }
-    .map_err(io_error("decompressing the archive"))?;
-    io::Seek::rewind(&mut plain).map_err(io_error("reading the archive"))?;
-    Ok(plain)
+fn other_names(name: &str, digest: &str) -> Vec<String> {
+    let by_digest = format!("{}@{digest}", repository(name));
+    let aliases = alias(name).into_iter().flat_map(|other| [format!("{}@{digest}", repository(&other)), other]);
+    [by_digest].into_iter().chain(aliases).collect()
 }
 
 #[cfg(test)]
@@ -207,16 +205,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_completed() {
-        let cases = [
-            ("busybox", "docker.io/library/busybox:latest"),
-            ("a/b:1", "docker.io/a/b:1"),
-            ("localhost/a:1", "localhost/a:1"),
-            ("reg:5000/a", "reg:5000/a:latest"),
-            ("docker.io/library/x:1", "docker.io/library/x:1"),
-        ];
-        for (name, full) in cases {
-            assert_eq!(full_name(name), full);
-        }
+    fn an_import_is_also_named_by_its_digest_and_its_former_name() {
+        assert_eq!(other_names("reg:5000/a:1", "sha256:0"), ["reg:5000/a@sha256:0"]);
+        let own = ["coracle.invalid/web@sha256:0", "docker.io/coracle/web@sha256:0", "docker.io/coracle/web:v1"];
+        assert_eq!(other_names("coracle.invalid/web:v1", "sha256:0"), own);
     }
 }

@@ -5,6 +5,7 @@
 pub mod containerd;
 pub mod images;
 pub mod import;
+pub mod names;
 pub mod pause;
 pub mod peers;
 pub mod registries;

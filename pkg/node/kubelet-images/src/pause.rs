@@ -6,7 +6,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 /// A fixed name. A changed program needs a new tag.
-pub const IMAGE: &str = "docker.io/coracle/pause:1";
+pub const IMAGE: &str = "coracle.invalid/pause:1";
 
 /// Blocks all signals, waits for one, ends on SIGTERM and SIGINT, and reaps all that can be reaped.
 ///

@@ -1,11 +1,16 @@
 //! Mirrors, certificates and logins of registries, from a `registries.yaml` in the format of k3s.
 
+mod fields;
+
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use apimachinery::text::{SettingsError, parse_settings};
-use serde::{Deserialize, Serialize};
+use apimachinery::text::{SettingsError, read_settings, yaml_as_text, yaml_fault};
+use cri::v1;
+
+use self::fields::Field;
 
 /// The name that stands for every registry without an entry of its own.
 pub const ANY: &str = "*";
@@ -18,52 +23,47 @@ pub enum Error {
     Invalid(Vec<String>),
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct File {
-    mirrors: Option<BTreeMap<String, Option<Mirror>>>,
-    configs: Option<BTreeMap<String, Option<HostConfig>>>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Mirror {
-    endpoint: Option<Vec<String>>,
-    rewrite: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Debug, Default)]
 pub struct HostConfig {
     pub auth: Option<Login>,
     pub tls: Option<Tls>,
 }
 
-/// The names are also containerd's.
-#[derive(Clone, Default, Deserialize, Serialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Login {
-    username: String,
-    password: String,
-    auth: String,
-    #[serde(alias = "identity_token")]
-    identitytoken: String,
+#[derive(Clone)]
+pub struct Login(v1::AuthConfig);
+
+impl Login {
+    fn read(field: &Field<'_>) -> Option<Self> {
+        let fields = field.fields(["username", "password", "auth", "identity_token", "identitytoken"]);
+        let [username, password, auth, token, other_token] = fields.map(|field| field.text().unwrap_or_default());
+        let identity_token = if token.is_empty() { other_token } else { token };
+        let login = v1::AuthConfig { username, password, auth, identity_token, ..Default::default() };
+        (login != v1::AuthConfig::default()).then_some(Self(login))
+    }
 }
 
 impl fmt::Debug for Login {
     /// Omits the secrets.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Login").field("username", &self.username).finish_non_exhaustive()
+        out.debug_struct("Login").field("username", &self.0.username).finish_non_exhaustive()
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Debug, Default)]
 pub struct Tls {
     pub ca_file: Option<PathBuf>,
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
     pub insecure_skip_verify: bool,
+}
+
+impl Tls {
+    /// An entry that only says `insecure_skip_verify: false` counts, because it overrides that of `*`.
+    fn read(field: &Field<'_>) -> Option<Self> {
+        let [ca, certificate, key, skip] = field.fields(["ca_file", "cert_file", "key_file", "insecure_skip_verify"]);
+        let [ca_file, cert_file, key_file] = [ca, certificate, key].map(|field| field.text().map(PathBuf::from));
+        field.is_map().then(|| Self { ca_file, cert_file, key_file, insecure_skip_verify: skip.is_true() })
+    }
 }
 
 /// A place to pull from.
@@ -91,28 +91,49 @@ impl Registries {
     }
 
     pub(crate) fn parse(text: impl std::io::Read) -> Result<Self, Error> {
-        let file: File = parse_settings(text)?;
-        let (mut all, mut problems) = (Self::default(), Vec::new());
-        for (name, mirror) in file.mirrors.unwrap_or_default() {
-            match check_host(&name).and_then(|()| endpoints(mirror.unwrap_or_default())) {
-                Ok(endpoints) if endpoints.is_empty() => {}
-                Ok(endpoints) => drop(all.mirrors.insert(name, endpoints)),
-                Err(problem) => problems.push(format!("mirrors[{name}]: {problem}")),
+        let file = yaml_as_text(&read_settings(text)?).map_err(|error| SettingsError::Yaml(yaml_fault(&error)))?;
+        let problems = RefCell::default();
+        let [mirrors, configs, auths] = Field::top(&file, &problems).fields(["mirrors", "configs", "auths"]);
+        let mut all = Self::default();
+        for (name, mirror) in mirrors.entries() {
+            match host_of(name).and_then(|host| Ok((host, endpoints(&mirror)?))) {
+                Ok((_, endpoints)) if endpoints.is_empty() => {}
+                Ok((host, endpoints)) => drop(all.mirrors.insert(host.to_owned(), endpoints)),
+                Err(problem) => mirror.refuse(&problem),
             }
         }
-        for (name, config) in file.configs.unwrap_or_default() {
-            let config = config.unwrap_or_default();
-            let host = name.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
-            match check_host(host).and_then(|()| check_config(host, &config)) {
-                Ok(()) => drop(all.configs.insert(real_host(host).to_owned(), config)),
-                Err(problem) => problems.push(format!("configs[{name}]: {problem}")),
-            }
+        // The older place of logins comes first, so that `configs` overrides it.
+        for (name, login) in auths.entries() {
+            all.add_config(name, Login::read(&login), None).unwrap_or_else(|problem| login.refuse(&problem));
         }
+        for (name, config) in configs.entries() {
+            let [auth, tls] = config.fields(["auth", "tls"]);
+            all.add_config(name, Login::read(&auth), Tls::read(&tls)).unwrap_or_else(|problem| config.refuse(&problem));
+        }
+        let problems = problems.take();
         if problems.is_empty() { Ok(all) } else { Err(Error::Invalid(problems)) }
     }
 
+    fn add_config(&mut self, name: &str, auth: Option<Login>, tls: Option<Tls>) -> Result<(), String> {
+        if auth.is_none() && tls.is_none() {
+            return Ok(());
+        }
+        let host = real_host(host_of(name)?);
+        let before = self.configs.remove(host).unwrap_or_default();
+        let config = HostConfig { auth: auth.or(before.auth), tls: tls.or(before.tls) };
+        check_config(host, &config)?;
+        self.configs.insert(host.to_owned(), config);
+        Ok(())
+    }
+
+    /// The login for a host. containerd gives it to no other host, such as the registry behind a mirror.
+    pub(crate) fn login(&self, host: &str) -> Option<v1::AuthConfig> {
+        let Login(login) = self.configs.get(real_host(host))?.auth.clone()?;
+        Some(v1::AuthConfig { server_address: format!("https://{host}"), ..login })
+    }
+
     pub fn tls(&self, host: &str) -> Option<&Tls> {
-        [host, ANY].iter().find_map(|name| self.configs.get(*name)?.tls.as_ref())
+        [host, ANY].iter().find_map(|name| self.configs.get(real_host(name))?.tls.as_ref())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -124,13 +145,16 @@ impl Registries {
 pub(crate) const HUB: (&str, &str) = ("docker.io", "registry-1.docker.io");
 
 pub(crate) fn real_host(name: &str) -> &str {
-    if name == HUB.0 { HUB.1 } else { name }
+    if name == HUB.0 || name == "index.docker.io" { HUB.1 } else { name }
 }
 
-fn check_host(name: &str) -> Result<(), String> {
+/// The host in a key, which may be the URL of a registry's API.
+fn host_of(key: &str) -> Result<&str, String> {
+    let name = key.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
+    let name = name.trim_end_matches("/v1").trim_end_matches("/v2");
     let is_host = name.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '[')
-        && name.chars().all(|one| one.is_ascii_alphanumeric() || ".-:[]".contains(one));
-    if is_host || name == ANY { Ok(()) } else { Err("not a host such as registry.example:5000, or *".to_owned()) }
+        && name.chars().all(|one| one.is_ascii_alphanumeric() || "._-:[]".contains(one));
+    if is_host || name == ANY { Ok(name) } else { Err("not a host such as registry.example:5000, or *".to_owned()) }
 }
 
 fn check_config(host: &str, config: &HostConfig) -> Result<(), String> {
@@ -150,8 +174,14 @@ fn check_config(host: &str, config: &HostConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn endpoints(mirror: Mirror) -> Result<Vec<Endpoint>, String> {
-    let (rewrites, texts) = (mirror.rewrite.unwrap_or_default(), mirror.endpoint.unwrap_or_default());
+fn endpoints(mirror: &Field<'_>) -> Result<Vec<Endpoint>, String> {
+    let [endpoint, rewrite] = mirror.fields(["endpoint", "rewrite"]);
+    let texts = endpoint.texts();
+    let rewrites = rewrite
+        .entries()
+        .into_iter()
+        .map(|(pattern, to)| (pattern.to_owned(), to.text().unwrap_or_default()))
+        .collect();
     let prefix = prefix_of(&rewrites)?;
     if !prefix.is_empty() && texts.is_empty() {
         return Err("a rewrite needs an endpoint".to_owned());
@@ -167,9 +197,14 @@ fn endpoints(mirror: Mirror) -> Result<Vec<Endpoint>, String> {
         let host =
             url.authority().map(http::uri::Authority::as_str).filter(|host| !host.contains('@')).ok_or_else(wrong)?;
         let path = Some(url.path().trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/v2");
-        Ok(Endpoint { host: host.to_owned(), url: format!("{scheme}://{host}{path}{prefix}") })
+        Ok::<_, String>(Endpoint { host: host.to_owned(), url: format!("{scheme}://{host}{path}{prefix}") })
     };
-    texts.iter().enumerate().map(endpoint).collect()
+    let mut all = Vec::new();
+    for endpoint in texts.iter().enumerate().map(endpoint) {
+        // containerd ignores a whole `hosts.toml` that has a host twice.
+        all.extend(Some(endpoint?).filter(|endpoint| !all.contains(endpoint)));
+    }
+    Ok(all)
 }
 
 /// containerd cannot rewrite names, but it can put a path before all of them, which most rewrites do.
@@ -211,8 +246,51 @@ mod tests {
         for cause in ["only supported rewrite", "mirrors[../b]", "without a login", "/nonexistent"] {
             assert!(message.contains(cause) && !message.contains("hunter2"), "{cause}: {message}");
         }
-        let misspelt = "configs:\n  d.example:\n    auth: {password: hunter2, user: me}\n";
-        let message = Registries::parse(misspelt.as_bytes()).expect_err("refused").to_string();
-        assert!(message.contains("line 3") && !message.contains("hunter2"), "{message}");
+        for (text, cause) in [
+            ("configs: {d: {auth: {password: hunter2, user: me}}}", r#"configs[d].auth: unknown field "user""#),
+            ("configs: {d: {auth: {password: a,hunter2}}}", "unknown field without a value"),
+            ("configs: {d: {auth: hunter2}}", "configs[d].auth: expected a map"),
+            ("configs: {d: {tls: {insecure_skip_verify: maybe}}}", "expected true or false"),
+            ("mirror: {}", r#"unknown field "mirror""#),
+        ] {
+            let message = Registries::parse(text.as_bytes()).expect_err(text).to_string();
+            assert!(message.contains(cause) && !message.contains("hunter2"), "{message}");
+        }
+    }
+
+    #[test]
+    fn empty_values_set_nothing() {
+        for empty in ["", "~", "null", "''", "{}", "[]"] {
+            for form in [
+                "@",
+                "---\nmirrors: @\nconfigs: @\nauths: @",
+                "mirrors: {a: @, b: {endpoint: @, rewrite: @}}",
+                "mirrors:\n  a:\n    endpoint:\n    - @",
+                "auths: {a: @}\nconfigs: {a: @, b: {auth: @, tls: @}}",
+                "configs: {'*': {auth: {username: @, password: @, auth: @, identity_token: @}}}",
+                "configs: {a: {tls: {ca_file: @, cert_file: @, key_file: @, insecure_skip_verify: @}}}",
+            ] {
+                let text = form.replace('@', empty);
+                let all = Registries::parse(text.as_bytes()).expect(&text);
+                assert!(all.mirrors.is_empty() && all.login("a").is_none(), "{text}");
+                assert!(all.tls("a").is_none_or(|tls| tls.ca_file.is_none() && !tls.insecure_skip_verify), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn other_forms_of_k3s_are_read() {
+        let text = "x-common: &common {tls: {insecure_skip_verify: Yes}}\n\
+                    mirrors: {'https://a/': {endpoint: [my_mirror, 'https://my_mirror/v2']}}\n\
+                    auths: {'https://index.docker.io/v1/': {username: no, password: 0123}}\n\
+                    configs: {docker.io: {<<: *common}, my_mirror: *common}";
+        let all = Registries::parse(text.as_bytes()).expect("a good file");
+        assert_eq!(all.mirrors["a"].len(), 1);
+        let login = all.login(HUB.1).expect("a login");
+        assert_eq!(
+            [login.username, login.password, login.server_address],
+            ["no", "0123", "https://registry-1.docker.io"]
+        );
+        assert!([HUB.1, "my_mirror"].iter().all(|host| all.tls(host).is_some_and(|tls| tls.insecure_skip_verify)));
     }
 }

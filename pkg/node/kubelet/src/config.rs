@@ -83,6 +83,8 @@ pub struct Config {
     /// Image archives in this folder are imported at startup, and when they change.
     pub images_dir: Option<PathBuf>,
     pub credential_providers: Arc<CredentialProviders>,
+    /// The places of the node's Docker logins.
+    pub docker_config_files: Vec<PathBuf>,
     /// The nodes with which this one shares images.
     pub image_peers: Option<Peers>,
     /// Manifests in this folder are run as static pods.
@@ -185,6 +187,7 @@ impl Config {
             root_dir,
             images_dir: None,
             credential_providers: Arc::default(),
+            docker_config_files: Vec::new(),
             image_peers: None,
             static_pods_dir: None,
             cluster_dns: Vec::new(),

@@ -182,9 +182,11 @@ impl ImageGc {
     async fn free(&self, kubelet: &Arc<Kubelet>, mut unused: Vec<v1::Image>, wanted: u64) -> Result<u64, cri::Error> {
         let mut kept = kubelet_images::import::imported(&kubelet.config.root_dir);
         if let crate::config::Runtime::Private(options) = &kubelet.config.runtime {
-            kept.extend(options.pause_image.as_deref().map(kubelet_images::import::full_name));
+            kept.extend(options.pause_image.as_deref().and_then(kubelet_images::names::stored_name));
         }
-        unused.retain(|i| !i.repo_tags.iter().any(|t| t == kubelet_images::pause::IMAGE || kept.contains(t)));
+        unused.retain(|i| {
+            !i.repo_tags.iter().chain(&i.repo_digests).any(|t| t == kubelet_images::pause::IMAGE || kept.contains(t))
+        });
         unused.sort_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
         let mut freed = 0;
         for image in unused {

@@ -108,11 +108,11 @@ async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error>
         tracing::warn!(%error, ?version, "cannot create cgroups for pods; pod-level limits are not enforced");
     }
     server::start(&kubelet).await?;
-    import_pause(&kubelet, &remote).await?;
+    kubelet.images.prepare().await?;
     if let Some(permits) = &kubelet.permits {
         permits.resume().await;
     }
-    start_loops(&kubelet, &remote);
+    start_loops(&kubelet);
     shutdown.triggered().await;
     Ok(())
 }
@@ -169,8 +169,7 @@ fn build(
     let volumes = volumes::Plugins::new(folders.clone())
         .with_secrets_in_memory(config.secrets.are_in_memory)
         .with(volumes::Csi::new(&csi, folders.clone()));
-    let peers = config.image_peers.clone().zip(config.containerd.clone());
-    let sources = images::Sources { providers: config.credential_providers.clone(), peers };
+    let sources = image_sources(&config);
     let statuses = status::manager::Statuses::new(server, shutdown.clone());
     let kubelet = Arc::new(kubelet::Kubelet {
         images: images::Images::new(images, &config.root_dir, sources),
@@ -213,12 +212,17 @@ fn build(
     Ok(kubelet)
 }
 
-async fn import_pause(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) -> Result<(), Error> {
-    // Other runtimes are configured with their own sandbox image.
-    if !matches!(kubelet.config.runtime, Runtime::Private(_)) {
-        return Ok(());
+fn image_sources(config: &Config) -> images::Sources {
+    images::Sources {
+        providers: config.credential_providers.clone(),
+        docker_config_files: config.docker_config_files.clone(),
+        peers: config.image_peers.clone(),
+        containerd: config.containerd.clone(),
+        private: match &config.runtime {
+            Runtime::Private(options) => Some((**options).clone()),
+            Runtime::Endpoint(_) => None,
+        },
     }
-    Ok(import::pause(&remote.containerd(), &**kubelet.images.service()).await?)
 }
 
 /// Starts a loop as a supervised task, which is restarted if it fails.
@@ -237,7 +241,7 @@ where
     });
 }
 
-fn start_loops(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
+fn start_loops(kubelet: &Arc<kubelet::Kubelet>) {
     start_loop("kubelet-pleg", kubelet, runtime_events::run);
     start_loop("kubelet-relist", kubelet, runtime_events::relist);
     let images = gc::SharedImageGc::default();
@@ -269,7 +273,7 @@ fn start_loops(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
         let stop = kubelet.shutdown.clone();
         kubelet.shutdown.spawn(async move { stop.race(followed).await });
     }
-    start_imports(kubelet, remote);
+    start_imports(kubelet);
     start_sources(kubelet);
 }
 
@@ -283,17 +287,14 @@ async fn follow_clock(kubelet: Arc<kubelet::Kubelet>) {
 }
 
 /// Imports image archives in the background; pods that need an image wait for it.
-fn start_imports(kubelet: &Arc<kubelet::Kubelet>, remote: &Remote) {
+fn start_imports(kubelet: &Arc<kubelet::Kubelet>) {
+    start_loop("kubelet-images", kubelet, |kubelet| async move { kubelet.images.follow_runtime().await });
     let Some(folder) = kubelet.config.images_dir.clone() else {
         return;
     };
-    let containerd = remote.containerd();
     start_loop("kubelet-imports", kubelet, move |kubelet| {
-        let (containerd, folder) = (containerd.clone(), folder.clone());
-        async move {
-            let (images, root_dir) = (kubelet.images.service(), &kubelet.config.root_dir);
-            import::folder::follow(&containerd, images, &folder, root_dir, || kubelet.notify_all()).await;
-        }
+        let folder = folder.clone();
+        async move { kubelet.images.follow_directory(&folder, &kubelet.config.root_dir).await }
     });
 }
 

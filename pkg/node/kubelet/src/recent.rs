@@ -15,7 +15,8 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub struct Answers {
     pub version: Recent<v1::VersionResponse>,
-    pub images: Recent<Vec<v1::Image>>,
+    /// Each with whether it was imported.
+    pub images: Recent<Vec<(v1::Image, bool)>>,
     /// The folder that contains the images.
     pub image_folder: Recent<Option<PathBuf>>,
 }

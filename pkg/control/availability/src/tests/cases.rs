@@ -210,6 +210,22 @@ fn an_image_must_reach_every_node_that_may_get_the_pod() {
 }
 
 #[test]
+fn an_import_with_a_digest_is_known_by_the_id_among_its_names() {
+    let by_digest = "docker.io/library/web@sha256:1";
+    for (names, expected) in [(json!([by_digest]), SPARE), (json!([by_digest, "sha256:2"]), "StaysDown Image")] {
+        let mut cluster = Cluster::of(&["a", "b", "c"]);
+        cluster.single("w", json!({"containers": [{"name": "main", "image": "web:1"}]}));
+        cluster.patch(
+            "pods",
+            "w-0",
+            json!({"status": {"containerStatuses": [{"name": "main", "imageID": by_digest}]}}),
+        );
+        cluster.patch("nodes", "a", json!({"status": {"images": [{"names": names}]}}));
+        assert_eq!(cluster.fate("w"), expected, "{names}");
+    }
+}
+
+#[test]
 fn nothing_moves_without_a_majority() {
     for (voters, down, expected) in [
         (&["a"][..], "", "StaysDown NoMajority"),

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use super::{Error, io_error};
+use crate::names::OWN_REGISTRY;
 use crate::registries::{ANY, Endpoint, HUB, Registries, real_host};
 
 /// The first line tells our files from those that the user wrote.
@@ -36,8 +37,9 @@ pub fn write(folder: &Path, registries: &Registries) -> Result<(), Error> {
     for (name, text) in wanted {
         let file = folder.join(&name).join(FILE);
         if !fs::read_to_string(&file).is_ok_and(|present| present == text) {
-            let written = fs::create_dir_all(folder.join(name)).and_then(|()| fs::write(&file, text));
-            written.map_err(io_error(format!("writing {}", file.display())))?;
+            fs::create_dir_all(folder.join(name)).map_err(io_error(format!("writing {}", file.display())))?;
+            // A file that a power cut has left empty would count as the user's.
+            pki::write_private(&file, text.as_bytes())?;
         }
     }
     Ok(())
@@ -47,7 +49,25 @@ pub fn write(folder: &Path, registries: &Registries) -> Result<(), Error> {
 fn all(registries: &Registries) -> BTreeMap<String, String> {
     let with_tls = registries.configs.iter().filter(|(_, config)| config.tls.is_some()).map(|(host, _)| host);
     let names = registries.mirrors.keys().chain(with_tls).map(|name| if name == HUB.1 { HUB.0 } else { name });
-    names.map(|name| (if name == ANY { "_default" } else { name }.to_owned(), text(registries, name))).collect()
+    let texts = names.map(|name| (if name == ANY { "_default" } else { name }.to_owned(), text(registries, name)));
+    // Without a host that can pull, containerd asks neither the mirrors of `*` nor a resolver with search domains.
+    let closed = format!("{MARK}server = \"https://{OWN_REGISTRY}\"\ncapabilities = [\"push\"]\n\n[host]\n");
+    texts.chain([(OWN_REGISTRY.to_owned(), closed)]).collect()
+}
+
+/// The hosts that containerd asks for the images of a registry, in order. The file may be the user's own.
+pub fn asked_for(folder: &Path, registry: &str) -> Vec<String> {
+    let escaped = registry.rsplit_once(':').map(|(host, port)| format!("{host}_{port}_"));
+    let names = escaped.as_deref().into_iter().chain([registry, "_default"]);
+    let directory = names.map(|name| folder.join(name)).find(|directory| directory.exists());
+    let file: toml::Table =
+        directory.and_then(|directory| fs::read_to_string(directory.join(FILE)).ok()?.parse().ok()).unwrap_or_default();
+    let mirrors = file.get("host").and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
+    let server = file.get("server").and_then(toml::Value::as_str).unwrap_or(real_host(registry));
+    let host = |url: &str| url.split_once("://").map_or(url, |(_, rest)| rest).split('/').next().map(str::to_owned);
+    let mut hosts: Vec<String> = mirrors.map(String::as_str).chain([server]).filter_map(host).collect();
+    hosts.dedup();
+    hosts
 }
 
 fn text(registries: &Registries, name: &str) -> String {
@@ -111,6 +131,8 @@ mod tests {
         let verified: Vec<_> =
             hosts.iter().map(|(url, host)| (url.as_str(), host.get("skip_verify").is_none())).collect();
         assert_eq!(verified, [("https://b.example/v2", true), ("https://a.example/v2", false)]);
+        assert_eq!(asked_for(folder.path(), "docker.io"), ["b.example", "a.example", "registry-1.docker.io"]);
+        assert_eq!(asked_for(folder.path(), "other:5000"), ["other:5000"]);
 
         registries.has_only_mirrors = true;
         assert_eq!(hub(&registries).expect("TOML")["server"].as_str(), Some("https://a.example/v2"));

@@ -5,6 +5,7 @@ mod hosts;
 mod netns;
 pub mod runtimes;
 mod settings;
+pub mod snapshotter;
 
 use std::fs;
 use std::io;
@@ -38,7 +39,7 @@ pub struct Options {
     pub state: PathBuf,
     pub cni_bin_dir: PathBuf,
     pub cni_conf_dir: PathBuf,
-    /// The `certs.d` folder with registry mirrors and credentials.
+    /// The `certs.d` folder with registry mirrors and certificates.
     pub registry_config_dir: PathBuf,
     pub registries: Registries,
     /// The folder with the user's additions to the configuration.
@@ -79,11 +80,37 @@ impl Options {
         if self.selinux && !Path::new("/sys/fs/selinux/enforce").exists() {
             return Err(Error::NoSelinux);
         }
-        self.config().and_then(|_| hosts::check(&self.registry_config_dir, &self.registries))
+        self.config(snapshotter::OVERLAYFS).and_then(|_| hosts::check(&self.registry_config_dir, &self.registries))
     }
 
-    fn config(&self) -> Result<String, Error> {
-        settings::config_toml(self, &find("runc").ok_or(Error::MissingRunc)?, &settings::Machine::detect(&self.root))
+    fn config(&self, default_snapshotter: &'static str) -> Result<String, Error> {
+        settings::config_toml(
+            self,
+            &find("runc").ok_or(Error::MissingRunc)?,
+            &settings::Machine::detect(default_snapshotter),
+        )
+    }
+
+    /// The configuration with which containerd was started last; empty before the first start.
+    fn last_config(&self) -> String {
+        fs::read_to_string(self.config_file()).unwrap_or_default()
+    }
+
+    /// The snapshotter that has the images of this node, if it is overlayfs or native.
+    pub fn snapshotter_in_use(&self) -> Option<&'static str> {
+        snapshotter::in_use(&self.root, settings::snapshotter_in(&self.last_config()).as_deref())
+    }
+
+    /// The sandbox image of the running containerd, which a drop-in may have set.
+    pub(crate) fn sandbox_image(&self) -> Option<String> {
+        settings::sandbox_image_in(&self.last_config())
+    }
+
+    /// The logins of `registries.yaml` for the hosts that may have an image. They go with each pull, because containerd has
+    /// deprecated logins in its configuration.
+    pub(crate) fn logins(&self, image: &str) -> Vec<cri::v1::AuthConfig> {
+        let hosts = hosts::asked_for(&self.registry_config_dir, crate::names::split_registry(image).0);
+        hosts.iter().filter_map(|host| self.registries.login(host)).collect()
     }
 
     fn config_file(&self) -> PathBuf {
@@ -190,9 +217,15 @@ async fn configure(options: &Options) -> Result<(), Error> {
         fs::create_dir_all(folder).map_err(io_error(format!("creating {}", folder.display())))?;
     }
     hosts::write(&options.registry_config_dir, &options.registries)?;
-    let (file, text) = (options.config_file(), options.config()?);
+    let file = options.config_file();
+    let last = options.last_config();
+    let trial = snapshotter::try_overlay(&options.root);
+    let text = options.config(snapshotter::default(options.snapshotter_in_use(), &trial))?;
+    if let Some(chosen) = settings::snapshotter_in(&text).filter(|chosen| client::should_log(("snapshotter", chosen))) {
+        snapshotter::explain(&chosen, settings::snapshotter_in(&last).as_deref(), &trial);
+    }
     // Without a write, containerd also starts on a full disk.
-    if fs::read_to_string(&file).is_ok_and(|present| present == text) {
+    if last == text {
         return Ok(());
     }
     // The file changes only after the stop, so that it always describes the running containerd.

@@ -20,31 +20,24 @@ pub struct Machine {
     /// tries.
     pub may_lower_oom_score: bool,
     pub systemd_cgroups: bool,
-    pub overlayfs: bool,
+    /// The snapshotter, unless the settings name one.
+    pub snapshotter: &'static str,
     pub apparmor: bool,
 }
 
 const CAP_SYS_RESOURCE: u32 = 24;
-const OVERLAYFS_MAGIC: u64 = 0x794c_7630;
 
 impl Machine {
-    pub fn detect(root: &Path) -> Self {
+    pub fn detect(snapshotter: &'static str) -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let capable = has_capability(&status, CAP_SYS_RESOURCE);
         if !capable && client::should_log("CAP_SYS_RESOURCE") {
             tracing::info!("CAP_SYS_RESOURCE is missing; containers cannot get an oom_score_adj below our own");
         }
-        // An overlay cannot be mounted on another overlay.
-        let on_overlay = rustix::fs::statfs(root).is_ok_and(|s| s.f_type as u64 == OVERLAYFS_MAGIC);
-        let known = fs::read_to_string("/proc/filesystems").unwrap_or_default();
-        let overlayfs = !on_overlay && known.lines().any(|l| l.trim_end().ends_with("overlay"));
-        if !overlayfs && client::should_log("overlayfs") {
-            tracing::info!("overlayfs does not work here; copying images instead (native snapshotter)");
-        }
         Self {
             may_lower_oom_score: capable,
             systemd_cgroups: uses_systemd_cgroups(),
-            overlayfs,
+            snapshotter,
             apparmor: Path::new("/sys/kernel/security/apparmor").is_dir(),
         }
     }
@@ -57,6 +50,7 @@ fn has_capability(status: &str, number: u32) -> bool {
 }
 
 const CRI: &str = "io.containerd.grpc.v1.cri";
+const CRI_IMAGES: &str = "io.containerd.cri.v1.images";
 /// Loading a snapshotter costs time and memory, so these are off unless they are chosen.
 const RARE_SNAPSHOTTERS: [&str; 4] = ["aufs", "btrfs", "devmapper", "zfs"];
 /// Coracle finds its containerd by these.
@@ -95,6 +89,19 @@ pub fn config_toml(options: &Options, runc: &Path, machine: &Machine) -> Result<
     Ok(format!("# Generated; changes are overwritten. Use --containerd-config-dir.\n# Proxies: {proxies:x}\n{all}"))
 }
 
+/// The snapshotter in the text of a configuration.
+pub fn snapshotter_in(config: &str) -> Option<String> {
+    text_at(config, &["plugins", CRI, "containerd", "snapshotter"])
+}
+
+pub fn sandbox_image_in(config: &str) -> Option<String> {
+    text_at(config, &["plugins", CRI, "sandbox_image"])
+}
+
+fn text_at(config: &str, path: &[&str]) -> Option<String> {
+    at(&config.parse().ok()?, path)?.as_str().map(str::to_owned)
+}
+
 fn generated(options: &Options, runc: &Path, machine: &Machine) -> Table {
     let text = |path: &Path| path.display().to_string();
     let runtime = |kind: &str, program: &Path| match kind {
@@ -105,12 +112,6 @@ fn generated(options: &Options, runc: &Path, machine: &Machine) -> Table {
     };
     let others = options.runtimes.iter().map(|handler| (handler.name, runtime(handler.kind, &handler.program)));
     let runtimes: BTreeMap<_, _> = others.chain([("runc", runtime(RUNC_SHIM, runc))]).collect();
-    let logins = options.registries.configs.iter().filter_map(|(host, config)| Some((host, config.auth.as_ref()?)));
-    let logins: BTreeMap<_, _> = logins.map(|(host, login)| (host, json!({"auth": login}))).collect();
-    let mut registry = json!({"config_path": text(&options.registry_config_dir)});
-    if !logins.is_empty() {
-        registry["configs"] = json!(logins);
-    }
     let cri = json!({
         "sandbox_image": options.pause_image.as_deref().unwrap_or(crate::pause::IMAGE),
         "restrict_oom_score_adj": !machine.may_lower_oom_score,
@@ -122,14 +123,21 @@ fn generated(options: &Options, runc: &Path, machine: &Machine) -> Table {
         "stream_server_address": "127.0.0.1",
         "stream_server_port": "0",
         "containerd": {
-            "snapshotter": options.snapshotter.as_deref().unwrap_or(if machine.overlayfs { "overlayfs" } else { "native" }),
+            "snapshotter": options.snapshotter.as_deref().unwrap_or(machine.snapshotter),
             "default_runtime_name": options.default_runtime.as_deref().unwrap_or("runc"),
             // Snapshotters that load layers lazily need these annotations.
             "disable_snapshot_annotations": !matches!(options.snapshotter.as_deref(), Some("stargz" | "nydus" | "soci")),
             "runtimes": runtimes,
         },
         "cni": {"bin_dir": text(&options.cni_bin_dir), "conf_dir": text(&options.cni_conf_dir)},
-        "registry": registry,
+        "registry": {"config_path": text(&options.registry_config_dir)},
+    });
+    // Only containerd 2 reads this section.
+    let images = json!({
+        // Its transfer service would unpack only for overlayfs, and not share downloads between pulls.
+        "use_local_image_pull": true,
+        // Since 2.1 all pulls share this limit, so three stalled layers would block the node.
+        "max_concurrent_downloads": 0,
     });
     let all = json!({
         "version": 2,
@@ -138,7 +146,7 @@ fn generated(options: &Options, runc: &Path, machine: &Machine) -> Table {
         "debug": {"level": "warn"},
         "grpc": {"address": text(&options.socket()), "max_recv_message_size": 16 << 20, "max_send_message_size": 16 << 20},
         "ttrpc": {"address": text(&options.state.join("containerd.sock.ttrpc"))},
-        "plugins": {"io.containerd.internal.v1.opt": {"path": text(&options.root.join("opt"))}, CRI: cri},
+        "plugins": {"io.containerd.internal.v1.opt": {"path": text(&options.root.join("opt"))}, CRI: cri, CRI_IMAGES: images},
     });
     // TOML has all of these values.
     Table::deserialize(all).unwrap_or_default()
@@ -193,12 +201,14 @@ mod tests {
 
     #[test]
     fn the_machine_shows_in_the_configuration() {
-        let machine = Machine { may_lower_oom_score: false, systemd_cgroups: true, overlayfs: false, apparmor: false };
+        let machine =
+            Machine { may_lower_oom_score: false, systemd_cgroups: true, snapshotter: "native", apparmor: false };
         let text =
             config_toml(&Options::below(Path::new("/data")), Path::new("/usr/sbin/runc"), &machine).expect("good");
         for line in [
             "restrict_oom_score_adj = true",
             "SystemdCgroup = true",
+            "use_local_image_pull = true",
             "snapshotter = \"native\"",
             "root = \"/data/agent/containerd\"",
             "conf_dir = \"/data/agent/cni/net.d\"",
@@ -210,7 +220,8 @@ mod tests {
     #[test]
     fn drop_ins_add_to_sections_and_wrong_ones_are_named() {
         let folder = tempfile::tempdir().expect("a folder");
-        let machine = Machine { may_lower_oom_score: true, systemd_cgroups: false, overlayfs: true, apparmor: false };
+        let machine =
+            Machine { may_lower_oom_score: true, systemd_cgroups: false, snapshotter: "overlayfs", apparmor: false };
         let (drop_in_dir, default_runtime) = (Some(folder.path().to_owned()), Some("kata".to_owned()));
         let options = Options { drop_in_dir, default_runtime, ..Options::below(Path::new("/data")) };
         let with = |text: &str| {

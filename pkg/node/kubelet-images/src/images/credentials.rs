@@ -1,100 +1,159 @@
-//! Reads logins for registries from pull secrets.
+//! Finds the logins for an image in pull secrets and in the node's Docker configuration.
+//! Follows the keyring of `k8s.io/kubernetes/pkg/credentialprovider`.
 
-use std::sync::Arc;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use cri::v1;
+use apimachinery::text::{SettingsError, read_settings};
 use k8s_openapi::api::core::v1::Secret;
 
+use super::docker_config;
 use super::records::Credential;
+use crate::names::{full_name, split_registry};
+use crate::registries::real_host;
 
-/// The registry of an image.
-pub fn registry(image: &str) -> &str {
-    match image.split_once('/') {
-        Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
-        _ => "docker.io",
-    }
+const DOCKERCFG: &str = ".dockercfg";
+
+/// Logins, by the patterns of their images.
+#[derive(Default)]
+pub struct Keyring {
+    logins: Vec<(String, Credential)>,
+    /// What could not be read, in words for the owner.
+    pub problems: Vec<String>,
 }
 
-/// The credentials in the pull secrets that match the image's registry, most specific first.
-pub fn credentials(image: &str, secrets: &[Arc<Secret>]) -> Vec<Credential> {
-    let mut found: Vec<(usize, Credential)> = Vec::new();
-    for secret in secrets {
-        let data = secret.data.clone().unwrap_or_default();
-        let modern = data.get(".dockerconfigjson").and_then(|d| serde_json::from_slice::<serde_json::Value>(&d.0).ok());
-        let old = data.get(".dockercfg").and_then(|d| serde_json::from_slice::<serde_json::Value>(&d.0).ok());
-        let auths = modern.and_then(|m| m.get("auths").cloned()).or(old);
-        for (server, entry) in auths.as_ref().and_then(serde_json::Value::as_object).into_iter().flatten() {
-            if matches_registry(server, image) {
-                let secret = secret.metadata.uid.clone().unwrap_or_default();
-                found.push((server.len(), Credential { auth: auth_config(entry), secret }));
+/// The kubelet's search path for the node's logins. Guides name `/var/lib/kubelet`, the root directory of other kubelets.
+pub fn docker_config_files(root_dir: &Path) -> Vec<PathBuf> {
+    let own = [root_dir, Path::new("/var/lib/kubelet"), Path::new(".")].map(Path::to_owned);
+    let homes: Vec<PathBuf> = std::env::home_dir().into_iter().chain([PathBuf::from("/")]).collect();
+    (own.iter().map(|directory| directory.join("config.json")))
+        .chain(homes.iter().map(|home| home.join(".docker/config.json")))
+        .chain(own.iter().chain(&homes).map(|directory| directory.join(DOCKERCFG)))
+        .collect()
+}
+
+impl Keyring {
+    /// Reads the first of `files` that has logins.
+    pub(super) fn of_node(files: &[PathBuf]) -> Self {
+        let mut keyring = Self::default();
+        for file in files.iter().filter(|file| file.is_file()) {
+            let source = format!("the node's {}", file.display());
+            match File::open(file).map_err(SettingsError::from).and_then(read_settings) {
+                Ok(text) => keyring.add(&source, "", text.as_bytes(), file.ends_with(DOCKERCFG)),
+                Err(error) => keyring.problems.push(format!("{source}: {error}")),
+            }
+            if !keyring.logins.is_empty() {
+                break;
+            }
+        }
+        keyring
+    }
+
+    pub fn add_secret(&mut self, secret: &Secret) {
+        let source = format!("image pull secret \"{}\"", secret.metadata.name.as_deref().unwrap_or_default());
+        let uid = secret.metadata.uid.as_deref().unwrap_or_default();
+        let mut has_key = false;
+        for key in [".dockerconfigjson", DOCKERCFG] {
+            if let Some(bytes) = secret.data.as_ref().and_then(|data| data.get(key)) {
+                self.add(&source, uid, &bytes.0, key == DOCKERCFG);
+                has_key = true;
+            }
+        }
+        if !has_key {
+            self.problems.push(format!("{source}: it has no key .dockerconfigjson"));
+        }
+    }
+
+    fn add(&mut self, source: &str, secret: &str, bytes: &[u8], is_dockercfg: bool) {
+        let entries = match docker_config::parse(bytes, is_dockercfg) {
+            Ok(entries) => entries,
+            Err(error) => return self.problems.push(format!("{source}: {error}")),
+        };
+        for (pattern, login) in entries {
+            match login {
+                Ok(auth) => self.logins.push((pattern, Credential { auth, secret: secret.to_owned() })),
+                Err(error) => self.problems.push(format!("{source}, entry {}: {error}", split_pattern(&pattern).0)),
             }
         }
     }
-    found.sort_by_key(|(specific, _)| std::cmp::Reverse(*specific));
-    found.into_iter().map(|(_, auth)| auth).collect()
-}
 
-pub fn matches_registry(server: &str, image: &str) -> bool {
-    let server = server.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
-    let server = server.trim_end_matches("/v1").trim_end_matches("/v2");
-    let (host, path) = server.split_once('/').unwrap_or((server, ""));
-    let target = registry(image);
-    let hub = ["docker.io", "index.docker.io", "registry-1.docker.io"];
-    let same_host = host == target || hub.contains(&host) && hub.contains(&target) || wildcard(host, target);
-    let rest = image.strip_prefix(target).unwrap_or(image).trim_start_matches('/');
-    same_host && rest.starts_with(path)
-}
-
-/// A star stands for any part of one label: `*.dkr.ecr.*.amazonaws.com`.
-fn wildcard(pattern: &str, host: &str) -> bool {
-    let matches = |(pattern, label): (&str, &str)| match pattern.split_once('*') {
-        Some((start, end)) => !label.contains(':') && label.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-        None => pattern == label,
-    };
-    pattern.split('.').count() == host.split('.').count() && pattern.split('.').zip(host.split('.')).all(matches)
-}
-
-fn auth_config(entry: &serde_json::Value) -> v1::AuthConfig {
-    let text = |key: &str| entry.get(key).and_then(serde_json::Value::as_str).unwrap_or_default().to_owned();
-    let mut auth = v1::AuthConfig {
-        username: text("username"),
-        password: text("password"),
-        identity_token: text("identitytoken"),
-        registry_token: text("registrytoken"),
-        ..Default::default()
-    };
-    let decoded = base64::engine::general_purpose::STANDARD.decode(text("auth")).unwrap_or_default();
-    if let Some((user, password)) = std::str::from_utf8(&decoded).ok().and_then(|pair| pair.split_once(':')) {
-        auth.username = user.to_owned();
-        auth.password = password.to_owned();
+    /// The logins for an image, most specific first.
+    pub(super) fn credentials(&self, image: &str) -> Vec<Credential> {
+        let mut found: Vec<_> = self.logins.iter().filter(|(pattern, _)| matches_registry(pattern, image)).collect();
+        found.sort_by_key(|(pattern, _)| {
+            let (host, path) = split_pattern(pattern);
+            (host.contains('*'), std::cmp::Reverse(path.len()))
+        });
+        found.into_iter().map(|(_, credential)| credential.clone()).collect()
     }
-    auth
+}
+
+/// The host and the path of a pattern, which may be the URL of the registry's API.
+fn split_pattern(pattern: &str) -> (&str, &str) {
+    let pattern = pattern.split_once("://").map_or(pattern, |(_, rest)| rest);
+    let (authority, path) = pattern.split_once('/').unwrap_or((pattern, ""));
+    let path = match path.split_once('/').unwrap_or((path, "")) {
+        ("v1" | "v2", rest) => rest,
+        _ => path,
+    };
+    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+    (host, path.trim_end_matches('/').trim_end_matches("/v1").trim_end_matches("/v2"))
+}
+
+pub fn matches_registry(pattern: &str, image: &str) -> bool {
+    let (host, path) = split_pattern(pattern);
+    let image = full_name(image);
+    let (registry, rest) = split_registry(&image);
+    let host = host.to_ascii_lowercase();
+    let registry = registry.to_ascii_lowercase();
+    (real_host(&host) == real_host(&registry) || matches_host(&host, &registry)) && rest.starts_with(path)
+}
+
+/// Each label is a pattern of the shell, as in `*.dkr.ecr.*.amazonaws.com`. The ports must be equal.
+fn matches_host(pattern: &str, host: &str) -> bool {
+    let (pattern, wanted_port) = pattern.split_once(':').unwrap_or((pattern, ""));
+    let (host, port) = host.split_once(':').unwrap_or((host, ""));
+    let matches = |(pattern, label)| glob::Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(label));
+    port == wanted_port
+        && pattern.split('.').count() == host.split('.').count()
+        && pattern.split('.').zip(host.split('.')).all(matches)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn credentials_fit_the_registry() {
-        let auths = json!({"auths": {
-            "reg.example.com": {"auth": "dTpw"},
-            "reg.example.com/team": {"username": "t", "password": "q"},
-            "https://index.docker.io/v1/": {"username": "hub"},
-            "*.example.org": {"username": "wild"},
-        }});
-        let data = base64::engine::general_purpose::STANDARD.encode(auths.to_string());
-        let secret: Secret = serde_json::from_value(json!({"data": {".dockerconfigjson": data}})).expect("a secret");
-        let users = |image: &str| {
-            credentials(image, &[Arc::new(secret.clone())]).into_iter().map(|a| a.auth.username).collect::<Vec<_>>()
-        };
-        assert_eq!(users("reg.example.com/team/app:1"), ["t", "u"]);
-        assert_eq!(users("reg.example.com/other:1"), ["u"]);
-        assert_eq!(users("busybox:1"), ["hub"]);
-        assert_eq!(users("x.example.org/a"), ["wild"]);
-        assert!(users("quay.io/a").is_empty());
+    fn patterns_match_as_in_the_kubelet() {
+        for (pattern, image, expected) in [
+            ("https://index.docker.io/v1/", "busybox:1", true),
+            ("docker.io/library", "busybox:1", true),
+            ("https://reg.example/v2/team", "reg.example/team/a", true),
+            ("http://me@Reg.Example:5000/", "reg.example:5000/a", true),
+            ("*-docker-*.example", "eu-docker-1.example/a", true),
+            ("reg.*:5000", "reg.example:5000/a", true),
+            ("[::1]:5000", "[::1]:5000/a", true),
+            ("reg.*", "reg.example:5000/a", false),
+            ("*.example", "a.b.example/a", false),
+            ("reg.example", "reg.example.org/a", false),
+            ("reg.example/team", "reg.example/other", false),
+            ("docker.io", "quay.io/a", false),
+        ] {
+            assert_eq!(matches_registry(pattern, image), expected, "{pattern} {image}");
+        }
+    }
+
+    #[test]
+    fn the_first_usable_file_counts_and_specific_logins_come_first() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let files = ["missing", "config.json", DOCKERCFG, "unread"].map(|name| directory.path().join(name));
+        let logins = r#"{"*.example": {"username": "any"}, "https://r.example/v1/": {"username": "host"}, "r.example/a": {"username": "path"}}"#;
+        for (file, text) in files[1..].iter().zip(["{", logins, "{"]) {
+            std::fs::write(file, text).expect("written");
+        }
+        let keyring = Keyring::of_node(&files);
+        let users: Vec<_> = keyring.credentials("r.example/a:1").into_iter().map(|login| login.auth.username).collect();
+        assert_eq!(users, ["path", "host", "any"]);
+        assert_eq!(keyring.problems.len(), 1);
     }
 }

@@ -13,8 +13,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::credentials::{matches_registry, registry};
+use super::credentials::matches_registry;
 use super::records::Credential;
+use crate::names::{full_name, split_registry};
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
@@ -115,7 +116,7 @@ impl CredentialProviders {
     /// The logins for an image, most specific first, and the failures of providers.
     pub(super) async fn credentials(&self, image: &str) -> (Vec<Credential>, Vec<String>) {
         let (mut found, mut failures) = (Vec::new(), Vec::new());
-        let image = crate::import::full_name(image);
+        let image = full_name(image);
         let is_asked = |one: &&Provider| one.settings.match_images.iter().any(|name| matches_registry(name, &image));
         for provider in self.0.iter().filter(is_asked) {
             match provider.logins(&image).await {
@@ -123,9 +124,8 @@ impl CredentialProviders {
                 Err(why) => failures.push(format!("credential provider {}: {why}", provider.settings.name)),
             }
         }
-        let credential = |(_, Login { username, password })| Credential {
-            auth: v1::AuthConfig { username, password, ..Default::default() },
-            secret: String::new(),
+        let credential = |(_, Login { username, password })| {
+            Credential::of_node(v1::AuthConfig { username, password, ..Default::default() })
         };
         (found.into_iter().map(credential).collect(), failures)
     }
@@ -133,7 +133,7 @@ impl CredentialProviders {
 
 impl Provider {
     async fn logins(&self, image: &str) -> Result<Logins, String> {
-        let keys = [("Image", image), ("Registry", registry(image)), ("Global", "")];
+        let keys = [("Image", image), ("Registry", split_registry(image).0), ("Global", "")];
         let (mut cache, now) = (self.cache.lock().await, Instant::now());
         cache.retain(|_, (until, _)| *until > now);
         if let Some((_, logins)) = keys.iter().find_map(|(_, key)| cache.get(*key)) {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::peers::stored_name;
+use crate::names::stored_name;
 
 /// The number of proofs that are kept for an image. Pods with others ask the registry again.
 const PROOFS_MAX: usize = 200;
@@ -25,6 +25,10 @@ pub struct Credential {
 }
 
 impl Credential {
+    pub fn of_node(auth: v1::AuthConfig) -> Self {
+        Self { auth, secret: String::new() }
+    }
+
     /// A Secret whose password was rotated stays a proof, and so does a copy of the password in another Secret.
     fn proofs(&self) -> [String; 2] {
         [format!("secret:{}", self.secret), self.login_proof()]
@@ -54,6 +58,9 @@ struct Saved {
     begun: BTreeSet<String>,
     /// Records were lost, so any image without one may be private.
     is_incomplete: bool,
+    /// The name of each running pull that is in `begun`.
+    #[serde(skip)]
+    running: Vec<String>,
 }
 
 pub struct Records {
@@ -77,29 +84,43 @@ impl Records {
     }
 
     /// Whether a pod with these credentials may use a present image without asking the registry.
-    pub fn allow(&self, name: &str, id: &str, credentials: &[Credential]) -> bool {
+    pub fn allow(&self, image: &v1::Image, credentials: &[Credential]) -> bool {
         let saved = self.saved.lock();
-        let Some(record) = saved.pulled.get(id) else {
-            let is_begun = saved.begun.iter().any(|begun| stored_name(begun) == stored_name(name));
+        let Some(record) = saved.pulled.get(&image.id) else {
+            let mut names = image.repo_tags.iter().chain(&image.repo_digests);
+            let is_begun = names.any(|name| saved.begun.iter().any(|begun| stored_name(begun) == stored_name(name)));
             return !saved.is_incomplete && !is_begun;
         };
         record.is_public || credentials.iter().flat_map(Credential::proofs).any(|proof| record.proofs.contains(&proof))
     }
 
     /// Whether another node may fetch an image: `Some(None)` if it is open to all, or else with the proof that counts.
-    pub fn allow_peer(&self, name: &str, id: &str, proofs: &str) -> Option<Option<String>> {
-        if self.allow(name, id, &[]) {
+    pub fn allow_peer(&self, image: &v1::Image, proofs: &str) -> Option<Option<String>> {
+        if self.allow(image, &[]) {
             return Some(None);
         }
         let saved = self.saved.lock();
-        let is_known =
-            |proof: &&str| saved.pulled.get(id).is_some_and(|record| record.proofs.iter().any(|one| one == proof));
+        let is_known = |proof: &&str| {
+            saved.pulled.get(&image.id).is_some_and(|record| record.proofs.iter().any(|one| one == proof))
+        };
         proofs.split(',').filter(|proof| proof.starts_with(LOGIN)).find(is_known).map(|proof| Some(proof.to_owned()))
+    }
+
+    pub fn knows(&self, id: &str) -> bool {
+        self.saved.lock().pulled.contains_key(id)
+    }
+
+    /// Makes pods ask the registry before they use an image of unknown origin.
+    pub fn close(&self, id: &str) {
+        let mut saved = self.saved.lock();
+        saved.pulled.entry(id.to_owned()).or_default();
+        self.save(&saved);
     }
 
     /// Notes a pull with credentials before it begins.
     pub fn begin(&self, name: &str) {
         let mut saved = self.saved.lock();
+        saved.running.push(name.to_owned());
         if saved.begun.insert(name.to_owned()) {
             self.save(&saved);
         }
@@ -114,10 +135,9 @@ impl Records {
     }
 
     /// Notes the credential that pulled an image, or none.
-    pub fn pulled(&self, name: &str, id: &str, credential: Option<&Credential>) {
+    pub fn pulled(&self, id: &str, credential: Option<&Credential>) {
         let credential = credential.filter(|credential| !credential.secret.is_empty());
         let mut saved = self.saved.lock();
-        saved.begun.remove(name);
         let record = saved.pulled.entry(id.to_owned()).or_default();
         record.is_public |= credential.is_none();
         for proof in credential.iter().flat_map(|credential| credential.proofs()) {
@@ -128,10 +148,13 @@ impl Records {
         self.save(&saved);
     }
 
-    /// Notes that a pull has failed without leaving an image behind.
-    pub fn failed(&self, name: &str) {
+    /// Notes that a pull has ended, and has left no image without a record.
+    pub fn end(&self, name: &str) {
         let mut saved = self.saved.lock();
-        if saved.begun.remove(name) {
+        if let Some(at) = saved.running.iter().position(|running| running == name) {
+            saved.running.swap_remove(at);
+        }
+        if !saved.running.iter().any(|running| running == name) && saved.begun.remove(name) {
             self.save(&saved);
         }
     }
@@ -149,6 +172,10 @@ impl Records {
 mod tests {
     use super::*;
 
+    fn image(name: &str, id: &str) -> v1::Image {
+        v1::Image { id: id.into(), repo_tags: vec![name.into()], ..Default::default() }
+    }
+
     fn login(secret: &str, password: &str) -> Credential {
         Credential { auth: v1::AuthConfig { password: password.into(), ..Default::default() }, secret: secret.into() }
     }
@@ -157,28 +184,33 @@ mod tests {
     fn a_private_image_needs_the_same_secret_or_login() {
         let folder = tempfile::tempdir().expect("a folder");
         let records = Records::open(folder.path());
-        assert!(records.allow("app", "id", &[]), "an imported image");
+        assert!(records.allow(&image("app", "id"), &[]), "an imported image");
         records.begin("app");
-        assert!(!Records::open(folder.path()).allow("app", "id", &[]), "after a crash during the pull");
-        records.pulled("app", "id", Some(&login("s", "right")));
+        records.begin("app");
+        records.end("app");
+        assert!(!Records::open(folder.path()).allow(&image("app", "id"), &[]), "after a crash during the second pull");
+        records.pulled("id", Some(&login("s", "right")));
         let records = Records::open(folder.path());
-        assert!(!records.allow("app", "id", &[]) && !records.allow("alias", "id", &[login("t", "wrong")]));
         assert!(
-            records.allow("app", "id", &[login("s", "rotated")]) && records.allow("app", "id", &[login("t", "right")])
+            !records.allow(&image("app", "id"), &[]) && !records.allow(&image("alias", "id"), &[login("t", "wrong")])
+        );
+        assert!(
+            records.allow(&image("app", "id"), &[login("s", "rotated")])
+                && records.allow(&image("app", "id"), &[login("t", "right")])
         );
         let (right, wrong) = (login("t", "right").login_proof(), login("s", "wrong").login_proof());
-        assert_eq!(records.allow_peer("app", "id", &format!("{wrong},{right}")), Some(Some(right)));
-        assert_eq!(records.allow_peer("app", "id", &format!("secret:s,{wrong}")), None);
-        records.pulled("app", "id", None);
-        assert!(records.allow("app", "id", &[]), "the registry needs no login");
+        assert_eq!(records.allow_peer(&image("app", "id"), &format!("{wrong},{right}")), Some(Some(right)));
+        assert_eq!(records.allow_peer(&image("app", "id"), &format!("secret:s,{wrong}")), None);
+        records.pulled("id", None);
+        assert!(records.allow(&image("app", "id"), &[]), "the registry needs no login");
     }
 
     #[test]
     fn a_damaged_file_opens_no_image() {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::write(folder.path().join("pulled-images.json"), "{").expect("written");
-        Records::open(folder.path()).pulled("public", "public-id", None);
+        Records::open(folder.path()).pulled("public-id", None);
         let records = Records::open(folder.path());
-        assert!(!records.allow("app", "id", &[]) && records.allow("public", "public-id", &[]));
+        assert!(!records.allow(&image("app", "id"), &[]) && records.allow(&image("public", "public-id"), &[]));
     }
 }

@@ -1,19 +1,22 @@
 //! Shares images between nodes under the same rule as between pods: a private image needs its login.
 
+use std::sync::Arc;
+
 use futures::StreamExt as _;
 
 use super::Images;
 use super::records::Credential;
 use crate::import::{self, Error};
-use crate::peers::{self, Offer, Offered, Peer, stored_name, tree};
+use crate::names::stored_name;
+use crate::peers::{self, Offer, Offered, Peer, tree};
 
 impl Images {
     /// Describes an image to another node, or reads one of its blobs. `None` if it is missing, or not for that node.
     pub async fn offer(&self, name: &str, digest: Option<&str>, proofs: &str) -> Result<Option<Offer>, Error> {
-        let Some((_, containerd)) = &self.sources.peers else { return Ok(None) };
+        let (Some(_), Some(containerd)) = (&self.sources.peers, &self.sources.containerd) else { return Ok(None) };
         let Some(name) = stored_name(name) else { return Ok(None) };
         let Some(found) = self.service.image_status(&name).await? else { return Ok(None) };
-        let Some(proof) = self.records.allow_peer(&name, &found.id, proofs) else { return Ok(None) };
+        let Some(proof) = self.records.allow_peer(&found, proofs) else { return Ok(None) };
         let Some(target) = containerd.image(&name).await? else { return Ok(None) };
         let Some(digest) = digest else {
             let (media_type, digest, size) = (target.media_type, target.digest, target.size);
@@ -32,12 +35,13 @@ impl Images {
 
     /// Gets an image from the first peer that delivers it, and returns its id. Otherwise it adds the reason to `failures`.
     pub(super) async fn fetch(
-        &self,
+        self: &Arc<Self>,
         image: &str,
         credentials: &[Credential],
         failures: &mut Vec<String>,
     ) -> Option<String> {
-        let ((peers, _), name) = (self.sources.peers.as_ref()?, stored_name(image)?);
+        let peers = self.sources.peers.as_ref()?;
+        let name = stored_name(image)?;
         let proofs: Vec<String> = credentials.iter().map(Credential::login_proof).collect();
         let mut offers = peers::offers(peers, &name, &proofs.join(",")).await;
         let mut failure = "no other node offers the image to this pod".to_owned();
@@ -56,14 +60,14 @@ impl Images {
     }
 
     async fn fetch_from(
-        &self,
+        self: &Arc<Self>,
         peer: &Peer,
         offered: &Offered,
         image: &str,
         credential: Option<&Credential>,
     ) -> Result<String, Error> {
         let wrong = |why: &str| Error::Peer(why.to_owned());
-        let (_, containerd) = self.sources.peers.as_ref().ok_or_else(|| wrong("sharing is off"))?;
+        let containerd = self.sources.containerd.as_ref().ok_or_else(|| wrong("sharing is off"))?;
         if peer.name.split_once('@').is_some_and(|(_, digest)| digest != offered.digest) {
             return Err(wrong("it offers another digest"));
         }
@@ -72,13 +76,11 @@ impl Images {
         }
         let _turn = self.fetching.lock().await;
         let parts = peer.parts(offered.target()).await?;
-        if credential.is_some() && self.service.image_status(image).await?.is_none() {
-            self.records.begin(image);
-        }
+        let _lock = if credential.is_some() { self.lock_name(image, false).await? } else { None };
         import::add(containerd, &*self.service, parts, &[(peer.name.clone(), offered.target())]).await?;
         let found =
             self.service.image_status(image).await?.ok_or_else(|| wrong("the runtime does not accept the image"))?;
-        self.records.pulled(image, &found.id, credential);
+        self.records.pulled(&found.id, credential);
         Ok(found.id)
     }
 }

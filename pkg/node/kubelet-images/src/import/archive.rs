@@ -8,15 +8,19 @@ use std::path::{Component, Path};
 use cri::bytes_source::Source;
 use cri::containerd::Descriptor;
 
-use super::{Error, Part, docker, io_error, oci, open_plain};
+use super::compression::open_plain;
+use super::{Error, Part, docker, io_error, oci};
 
 /// Indexes, manifests and configs are small; larger files are something else.
 const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 
 /// The blobs and names to write.
+#[derive(Default)]
 pub struct Contents {
     pub parts: Vec<Part>,
     pub names: Vec<(String, Descriptor)>,
+    /// The digests of the images without a name.
+    pub unnamed: Vec<String>,
 }
 
 /// An archive with random access to its entries.
@@ -26,15 +30,22 @@ pub struct Archive {
 }
 
 /// Reads an OCI layout or a `docker save` archive, compressed or not.
-pub fn read(path: &Path) -> Result<Contents, Error> {
-    let archive = Archive::index(open_plain(path)?)?;
-    if archive.has("index.json") {
-        oci::read(&archive)
+pub fn read(path: &Path, scratch_dir: &Path) -> Result<Contents, Error> {
+    let archive = Archive::index(open_plain(path, scratch_dir).map_err(io_error("opening the archive"))?)?;
+    let contents = if archive.has("index.json") {
+        oci::read(&archive)?
     } else if archive.has("manifest.json") {
-        docker::read(&archive)
+        docker::read(&archive)?
     } else {
-        Err(Error::Format("it contains neither index.json nor manifest.json".to_owned()))
+        return Err(Error::Format("it contains neither index.json nor manifest.json".to_owned()));
+    };
+    if contents.names.is_empty() {
+        return Err(Error::Unnamed);
     }
+    for digest in &contents.unnamed {
+        tracing::warn!(path = %path.display(), digest, "skipping an image without a name; save it by its name and tag");
+    }
+    Ok(contents)
 }
 
 impl Archive {
@@ -144,16 +155,18 @@ mod tests {
         let index = json!({"schemaVersion": 2, "manifests": [{"mediaType": image.manifest.media_type,
             "digest": image.manifest.digest, "size": image.manifest.data.len(),
             "annotations": {"org.opencontainers.image.ref.name": name}}]});
+        let blobs = [image.layer, image.config, image.manifest]
+            .map(|blob| (format!("blobs/{}", blob.digest.replace(':', "/")), blob.data));
+        pack(blobs.into_iter().chain([("./index.json".to_owned(), index.to_string().into_bytes())]))
+    }
+
+    fn pack(files: impl IntoIterator<Item = (impl AsRef<Path>, impl AsRef<[u8]>)>) -> Vec<u8> {
         let mut archive = tar::Builder::new(Vec::new());
-        let mut add = |path: &str, data: &[u8]| {
+        for (path, data) in files {
             let mut header = tar::Header::new_ustar();
-            header.set_size(data.len() as u64);
+            header.set_size(data.as_ref().len() as u64);
             header.set_mode(0o644);
-            archive.append_data(&mut header, path, data).expect("appended");
-        };
-        add("./index.json", index.to_string().as_bytes());
-        for blob in [&image.layer, &image.config, &image.manifest] {
-            add(&format!("blobs/{}", blob.digest.replace(':', "/")), &blob.data);
+            archive.append_data(&mut header, path, data.as_ref()).expect("appended");
         }
         archive.into_inner().expect("an archive")
     }
@@ -168,7 +181,7 @@ mod tests {
         for (name, data) in [("a.tar", plain), ("a.tar.gz", gzip.finish().expect("packed")), ("a.tar.zst", zstd)] {
             let path = folder.path().join(name);
             std::fs::write(&path, data).expect("written");
-            let contents = read(&path).expect(name);
+            let contents = read(&path, folder.path()).expect(name);
             assert_eq!(contents.names.first().map(|(n, _)| n.as_str()), Some("example.com/pause:1"), "{name}");
             let image = pause::image().expect("an image");
             let order: Vec<&str> = contents.parts.iter().map(|p| p.digest.as_str()).collect();
@@ -181,11 +194,15 @@ mod tests {
     fn what_is_no_image_is_refused() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("x.tar");
-        for (data, says) in
-            [(layout("tag-only"), "names no image"), (vec![0; 1024], "neither"), (b"junk".to_vec(), "archive")]
-        {
+        let untagged = pack([("manifest.json", r#"[{"Config": "c", "RepoTags": null, "Layers": []}]"#), ("c", "{}")]);
+        for (data, says) in [
+            (untagged, "by its name"),
+            (layout("tag-only"), "names no image"),
+            (vec![0; 1024], "neither"),
+            (b"junk".to_vec(), "archive"),
+        ] {
             std::fs::write(&path, data).expect("written");
-            let error = read(&path).err().expect("refused").to_string();
+            let error = read(&path, folder.path()).err().expect("refused").to_string();
             assert!(error.contains(says), "{error}");
         }
     }

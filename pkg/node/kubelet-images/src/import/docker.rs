@@ -9,7 +9,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::archive::{Archive, Contents};
-use super::{Error, Part, full_name, oci};
+use super::{Error, Part, oci};
+use crate::names::full_name;
 use crate::pause::digest;
 
 #[derive(Deserialize)]
@@ -24,7 +25,7 @@ struct Entry {
 pub fn read(archive: &Archive) -> Result<Contents, Error> {
     let entries: Vec<Entry> =
         serde_json::from_slice(&archive.document("manifest.json")?).map_err(|e| Error::Format(e.to_string()))?;
-    let mut contents = Contents { parts: Vec::new(), names: Vec::new() };
+    let mut contents = Contents::default();
     for entry in entries {
         read_one(archive, &entry, &mut contents)?;
     }
@@ -65,6 +66,9 @@ fn read_one(archive: &Archive, entry: &Entry, contents: &mut Contents) -> Result
         source: Source::memory(manifest),
         references: oci::manifest_references(&config_digest, &digests),
     });
+    if entry.repo_tags.as_ref().is_none_or(Vec::is_empty) {
+        contents.unnamed.push(config_digest);
+    }
     let tags = entry.repo_tags.iter().flatten();
     contents.names.extend(tags.map(|tag| (full_name(tag), target.clone())));
     Ok(())

@@ -1,23 +1,29 @@
-//! The archives in `agent/images`, and the record of the images that no registry can bring back.
+//! The archives and lists of images in `agent/images`, and the record of the images that no registry can bring back.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
+use apimachinery::text::{SettingsError, read_settings};
 use component_base::watcher::{FolderWatcher, WatchFlags};
 use cri::ImageService;
 use cri::containerd::Containerd;
+use kubelet_base::warn_once;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Error, name_by_id, one};
+use super::compression::ENDINGS;
+use super::{Error, add_other_names, one};
+use crate::names::stored_name;
 
 const OF_FOLDER: &str = "imported-images.json";
 /// Another file, because another process writes it.
 const OF_COMMANDS: &str = "imported-by-command.json";
+/// A file that changes within this time is still being written.
+const QUIET: Duration = Duration::from_millis(200);
 
 /// The result of importing a file, so that it is not imported again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,19 +35,28 @@ struct Record {
     names: Vec<String>,
 }
 
-/// Imports the archives in `folder`, and those that arrive later. Calls `imported` after each round.
+/// Imports the archives in `folder`, and those that arrive later. After each round, `listed` gets the images of all lists.
 pub async fn follow(
     containerd: &Containerd,
-    images: &Arc<dyn ImageService>,
+    images: &dyn ImageService,
     folder: &Path,
     root_dir: &Path,
-    imported: impl Fn(),
+    mut listed: impl FnMut(BTreeSet<String>),
 ) {
-    let events = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO;
+    // A new link has no other event than its creation.
+    let arrivals = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::CREATE;
+    let events = arrivals | WatchFlags::DELETE | WatchFlags::MOVED_FROM;
     let watcher = fs::create_dir_all(folder).and_then(|()| FolderWatcher::new(folder, events));
+    for name in imported(root_dir) {
+        if let Err(error) = complete_names(containerd, images, &name).await {
+            tracing::warn!(name, %error, "cannot name an imported image by its digest");
+        }
+    }
+    let mut quiet = Duration::ZERO;
     loop {
-        import_all(containerd, &**images, folder, &root_dir.join(OF_FOLDER)).await;
-        imported();
+        let files = files(folder);
+        tokio::time::sleep(std::mem::replace(&mut quiet, QUIET)).await;
+        listed(import_all(containerd, images, files, root_dir).await);
         let changed = match &watcher {
             Ok(watcher) => watcher.changed().await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
@@ -53,22 +68,68 @@ pub async fn follow(
     }
 }
 
-/// Imports all new or changed archives. Broken ones are logged and skipped.
-async fn import_all(containerd: &Containerd, images: &dyn ImageService, folder: &Path, records: &Path) {
-    let mut known: BTreeMap<PathBuf, Record> = read(records);
-    let mut files: Vec<PathBuf> = fs::read_dir(folder).into_iter().flatten().flatten().map(|e| e.path()).collect();
-    files.retain(|path| is_archive(path));
-    files.sort();
-    for path in files {
-        let Ok(mut record) = stamp(&path) else { continue };
+fn is_list(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending == "txt")
+}
+
+/// The archives and lists in `folder`. Everything else is named in the log.
+fn files(folder: &Path) -> BTreeMap<PathBuf, Record> {
+    let mut files = BTreeMap::new();
+    for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        match stamp(&path) {
+            Ok(record) => drop(files.insert(path, record)),
+            Err(error) => warn_once!(&path, error, path = %path.display(), "skipping a file in the images directory"),
+        }
+    }
+    files
+}
+
+/// The images of a list, which has one on each line.
+fn read_list(path: &Path) -> Result<Vec<String>, SettingsError> {
+    let text = read_settings(fs::File::open(path)?)?;
+    let mut names = Vec::new();
+    for (line, text) in (1..).zip(text.lines()) {
+        let name = text.split('#').next().unwrap_or_default().trim();
+        match stored_name(name) {
+            Some(name) => names.push(name),
+            None if name.is_empty() => {}
+            None => warn_once!(path, "not the name of an image", path = %path.display(), line, "skipping a line"),
+        }
+    }
+    Ok(names)
+}
+
+/// Imports all new or changed archives, and returns the images of the lists. Broken files are logged and skipped.
+async fn import_all(
+    containerd: &Containerd,
+    images: &dyn ImageService,
+    files: BTreeMap<PathBuf, Record>,
+    root_dir: &Path,
+) -> BTreeSet<String> {
+    let records = root_dir.join(OF_FOLDER);
+    let mut known: BTreeMap<PathBuf, Record> = read(&records);
+    // A registry can bring these back, so they are kept only while they are listed.
+    known.retain(|path, _| !is_list(path));
+    for (path, mut record) in files {
+        if is_list(&path) {
+            match read_list(&path) {
+                Ok(names) => drop(known.insert(path, Record { names, ..record })),
+                Err(error) => tracing::error!(path = %path.display(), %error, "skipping list that cannot be read"),
+            }
+            continue;
+        }
+        // Its writer will close it, which begins another round.
+        if !stamp(&path).is_ok_and(|now| now.size == record.size) {
+            continue;
+        }
         let before = known.get(&path).filter(|before| Record { names: Vec::new(), ..(*before).clone() } == record);
         if let Some(before) = before
-            && matches!(are_present(containerd, images, &before.names).await, Ok(true))
+            && matches!(are_present(containerd, &before.names).await, Ok(true))
         {
             continue;
         }
         let started = std::time::Instant::now();
-        match one(containerd, images, &path, Arc::new(|_, _| {})).await {
+        match one(containerd, images, &path, root_dir, Arc::new(|_, _| {})).await {
             Ok(names) => {
                 tracing::info!(path = %path.display(), ?names, took = ?started.elapsed(), "images imported");
                 record.names = names;
@@ -80,9 +141,10 @@ async fn import_all(containerd: &Containerd, images: &dyn ImageService, folder: 
     if let Ok(text) = serde_json::to_vec(&known) {
         let _ = fs::write(records, text);
     }
+    known.into_iter().filter(|(path, _)| is_list(path)).flat_map(|(_, record)| record.names).collect()
 }
 
-/// The names of imported images. They cannot be pulled again, so they are never garbage collected.
+/// The names of imported and listed images, which are never garbage collected.
 pub fn imported(root_dir: &Path) -> HashSet<String> {
     let of_folder: BTreeMap<PathBuf, Record> = read(&root_dir.join(OF_FOLDER));
     let of_commands: BTreeSet<String> = read(&root_dir.join(OF_COMMANDS));
@@ -102,23 +164,48 @@ fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
     fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-fn is_archive(path: &Path) -> bool {
-    let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    [".tar", ".tar.gz", ".tgz", ".tar.zst"].iter().any(|suffix| name.ends_with(suffix))
-}
-
+/// Fails for anything but an archive or a list.
 fn stamp(path: &Path) -> io::Result<Record> {
     let metadata = fs::metadata(path)?;
+    if !metadata.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    if !is_list(path) && !ENDINGS.iter().any(|ending| path.to_string_lossy().ends_with(ending)) {
+        return Err(io::Error::other(format!("its name does not end in {} or .txt", ENDINGS.join(", "))));
+    }
     let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
     let (modified_seconds, modified_nanos) = (modified.as_secs(), modified.subsec_nanos());
     Ok(Record { size: metadata.len(), modified_seconds, modified_nanos, names: Vec::new() })
 }
 
-/// Also names the images by their ids, which earlier versions did not.
-async fn are_present(containerd: &Containerd, images: &dyn ImageService, names: &[String]) -> Result<bool, Error> {
+async fn are_present(containerd: &Containerd, names: &[String]) -> Result<bool, Error> {
     for name in names {
-        let Some(target) = containerd.image(name).await? else { return Ok(false) };
-        name_by_id(containerd, images, name, &target).await?;
+        if containerd.image(name).await?.is_none() {
+            return Ok(false);
+        }
     }
-    Ok(true)
+    // Earlier versions recorded an archive without a tag as imported.
+    Ok(!names.is_empty())
+}
+
+/// Adds the names that earlier versions did not give to an import.
+async fn complete_names(containerd: &Containerd, images: &dyn ImageService, name: &str) -> Result<(), Error> {
+    let Some(target) = containerd.image(name).await? else { return Ok(()) };
+    add_other_names(containerd, images, name, &target).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_k3s_are_found_and_lists_are_read() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let known = ["a.tar.bz2", "a.tar.lz4", "a.tbz", "a.txt", "a.tzst"].map(|name| directory.path().join(name));
+        for path in known.iter().chain([&directory.path().join("a.zip")]) {
+            fs::write(path, "# base\r\n redis:7 \r\n\r\nNot An Image\nreg.example/a # ours").expect("written");
+        }
+        assert!(files(directory.path()).keys().eq(&known));
+        assert_eq!(read_list(&known[3]).expect("read"), ["docker.io/library/redis:7", "reg.example/a:latest"]);
+    }
 }

@@ -6,15 +6,20 @@ use cri::containerd::Descriptor;
 use serde_json::Value;
 
 use super::archive::{Archive, Contents};
-use super::{Error, Part, full_name};
+use super::{Error, Part};
+use crate::names::full_name;
 
+/// The label by which a manifest refers to its config.
+pub const CONFIG_REFERENCE: &str = "containerd.io/gc.ref.content.config";
 const DEPTH_MAX: usize = 4;
 
 pub fn read(archive: &Archive) -> Result<Contents, Error> {
     let index = parse(&archive.document("index.json")?)?;
-    let mut contents = Contents { parts: Vec::new(), names: Vec::new() };
+    let mut contents = Contents::default();
     let mut seen = BTreeSet::new();
-    let docker_tags = docker_tags(archive);
+    // An image without a name must not take the tags of the others.
+    let has_names = list(&index, "manifests").any(|entry| name_of(entry).is_some());
+    let docker_tags = if has_names { Vec::new() } else { docker_tags(archive) };
     for entry in list(&index, "manifests") {
         let target = descriptor(entry)?;
         walk(archive, &target, &mut seen, &mut contents.parts, 0)?;
@@ -22,10 +27,8 @@ pub fn read(archive: &Archive) -> Result<Contents, Error> {
         if names.is_empty() {
             names.clone_from(&docker_tags);
         }
+        contents.unnamed.extend(names.is_empty().then(|| target.digest.clone()));
         contents.names.extend(names.into_iter().map(|name| (full_name(&name), target.clone())));
-    }
-    if contents.names.is_empty() {
-        return Err(Error::Format("index.json names no image (org.opencontainers.image.ref.name)".to_owned()));
     }
     Ok(contents)
 }
@@ -117,6 +120,6 @@ fn walk(
 /// The labels that tell containerd's garbage collector what a manifest refers to.
 pub fn manifest_references(config: &str, layers: &[String]) -> BTreeMap<String, String> {
     let layers = layers.iter().enumerate().map(|(at, l)| (format!("containerd.io/gc.ref.content.l.{at}"), l.clone()));
-    let config = ("containerd.io/gc.ref.content.config".to_owned(), config.to_owned());
+    let config = (CONFIG_REFERENCE.to_owned(), config.to_owned());
     std::iter::once(config).chain(layers).collect()
 }

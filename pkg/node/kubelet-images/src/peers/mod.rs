@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::import::{Error, Part, full_name};
+use crate::import::{Error, Part};
 
 pub const PATH: &str = "/images";
 /// The header with the hashes of the pod's logins, separated by commas.
@@ -63,14 +63,6 @@ impl Offered {
     pub(crate) fn target(&self) -> Descriptor {
         Descriptor { media_type: self.media_type.clone(), digest: self.digest.clone(), size: self.size }
     }
-}
-
-/// The name under which containerd keeps an image: complete, and without a tag if it has a digest.
-pub(crate) fn stored_name(name: &str) -> Option<String> {
-    let name = full_name(&apimachinery::image::normalize(name)?);
-    let Some((tagged, digest)) = name.split_once('@') else { return Some(name) };
-    let repository = tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(tagged, |parts| parts.0);
-    Some(format!("{repository}@{digest}"))
 }
 
 /// One node as the source of one image.
@@ -144,21 +136,5 @@ impl Peer {
             Ok(chunk.map(|chunk| (chunk, body)))
         });
         Ok(Some(chunks.boxed()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_are_those_of_containerd() {
-        for (name, stored) in [
-            ("busybox", "docker.io/library/busybox:latest"),
-            ("reg:5000/a:1@sha256:00", "reg:5000/a@sha256:00"),
-            ("reg:5000/a@sha256:00", "reg:5000/a@sha256:00"),
-        ] {
-            assert_eq!(stored_name(name).as_deref(), Some(stored));
-        }
     }
 }

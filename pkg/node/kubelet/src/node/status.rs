@@ -116,13 +116,15 @@ fn abilities(runtime: &v1::StatusResponse) -> (Option<api::NodeFeatures>, Option
 }
 
 async fn images(kubelet: &Kubelet) -> Vec<api::ContainerImage> {
-    let mut images = kubelet.answers.images.get(kubelet.images.service().list_images()).await.unwrap_or_default();
-    images.sort_by(|a, b| b.size.cmp(&a.size).then(a.id.cmp(&b.id)));
+    let mut images = kubelet.answers.images.get(kubelet.images.list_with_origin()).await.unwrap_or_default();
+    images.sort_by(|(a, _), (b, _)| b.size.cmp(&a.size).then(a.id.cmp(&b.id)));
     images.truncate(NODE_IMAGES_MAX);
     images
         .into_iter()
-        .map(|image| {
-            let names = image.repo_digests.into_iter().chain(image.repo_tags).take(5).collect();
+        .map(|(image, is_imported)| {
+            // The id among the names tells `coracle availability` that no registry is known to have the image.
+            let id = is_imported.then_some(image.id);
+            let names = image.repo_digests.into_iter().chain(image.repo_tags).take(5).chain(id).collect();
             api::ContainerImage { names: Some(names), size_bytes: i64::try_from(image.size).ok() }
         })
         .collect()

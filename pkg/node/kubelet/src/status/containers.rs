@@ -72,7 +72,7 @@ fn existing(container: &api::Container, found: &ContainerStatus, inputs: &Inputs
     let last = inputs.runtime.previous(&container.name).map(terminated);
     api::ContainerStatus {
         name: container.name.clone(),
-        image: if found.image.is_empty() { container.image.clone().unwrap_or_default() } else { found.image.clone() },
+        image: kubelet_images::names::name_in_status(container.image.as_deref().unwrap_or_default(), &found.image),
         image_id: found.image_id.clone(),
         container_id: Some(format!("containerd://{}", found.id)),
         restart_count: i32::try_from(found.restart_count).unwrap_or(i32::MAX),

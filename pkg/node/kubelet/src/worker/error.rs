@@ -52,5 +52,7 @@ pub enum SandboxError {
     #[error(transparent)]
     UserNamespace(#[from] UserNamespaceError),
     #[error(transparent)]
+    Image(#[from] kubelet_images::images::SandboxImageError),
+    #[error(transparent)]
     Runtime(#[from] cri::Error),
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::EventType::{Normal, Warning};
 use cri::v1;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, Secret};
+use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
 use kubelet_base::backoff::go_duration;
 use kubelet_base::names::reason;
 use kubelet_base::objects::Objects;
@@ -16,7 +16,7 @@ use kubelet_base::reasons::Waiting;
 use kubelet_devices::cdi::{self, CdiError};
 use kubelet_devices::claims::ClaimError;
 use kubelet_devices::devices::DeviceError;
-use kubelet_images::images::{Outcome, PullObserver};
+use kubelet_images::images::{Keyring, Outcome, Progress, PullObserver};
 use kubelet_volumes::volumes;
 use kubelet_volumes::volumes::{PodVolumes, VolumeError};
 
@@ -198,18 +198,42 @@ impl Session<'_> {
 
     /// Requests an image according to its pull policy. Events are about `container`, or about the whole pod.
     async fn ensure(&self, wanted: &Container, container: Option<String>) -> Outcome {
-        let mut secrets: Vec<Arc<Secret>> = Vec::new();
-        for reference in self.pod.pod_spec().image_pull_secrets.iter().flatten() {
-            match self.objects.secret(self.pod.namespace(), &reference.name, true).await {
-                Ok(secret) => secrets.extend(secret),
-                Err(error) => tracing::warn!(pod = self.pod.describe(), %error, "pull secret is unavailable"),
+        let observer: Arc<dyn PullObserver> = Arc::new(Observer {
+            kubelet: self.kubelet.clone(),
+            pod: self.pod.clone(),
+            container,
+            changed: self.changed.clone(),
+        });
+        self.kubelet.images.ensure(self.pod, wanted, &self.keyring().await, self.sandbox_config, &observer).await
+    }
+
+    /// Reads the pod's pull secrets, and reports those that are missing or unreadable.
+    async fn keyring(&self) -> Keyring {
+        let mut keyring = Keyring::default();
+        let mut missing = Vec::new();
+        let names = self.pod.pod_spec().image_pull_secrets.iter().flatten().map(|reference| reference.name.as_str());
+        for name in names.filter(|name| !name.is_empty()) {
+            match self.objects.secret(self.pod.namespace(), name, true).await {
+                Ok(Some(secret)) => keyring.add_secret(&secret),
+                Ok(None) | Err(_) => missing.push(name),
             }
         }
-        let observer: Arc<dyn PullObserver> =
-            Arc::new(Observer { kubelet: self.kubelet.clone(), pod: self.pod.clone(), container });
-        let changed = self.changed.clone();
-        let done = move || changed.notify_one();
-        self.kubelet.images.ensure(self.pod, wanted, &secrets, self.sandbox_config, &observer, done).await
+        let warn = |reason, what: String| {
+            if client::should_log((self.pod.uid(), &what)) {
+                let message = format!("Unable to {what}; attempting to pull the image may not succeed.");
+                self.kubelet.events.pod(self.pod, Warning, reason, &message);
+            }
+        };
+        if !missing.is_empty() {
+            warn(
+                "FailedToRetrieveImagePullSecret",
+                format!("retrieve some image pull secrets ({})", missing.join(", ")),
+            );
+        }
+        if !keyring.problems.is_empty() {
+            warn("InvalidImagePullSecret", format!("read {}", keyring.problems.join("; ")));
+        }
+        keyring
     }
 
     /// Handles the result of requesting `image` for the container.
@@ -377,6 +401,7 @@ struct Observer {
     pod: Arc<Pod>,
     /// `None` for an image that is mounted as a volume.
     container: Option<String>,
+    changed: Arc<tokio::sync::Notify>,
 }
 
 impl Observer {
@@ -391,6 +416,12 @@ impl Observer {
 impl PullObserver for Observer {
     fn pulling(&self, image: &str) {
         self.event(Normal, "Pulling", &format!("Pulling image \"{image}\""));
+    }
+    fn progressed(&self, image: &str, progress: &Progress) {
+        self.event(Normal, "Pulling", &format!("Still pulling image \"{image}\": {progress}"));
+    }
+    fn wake(&self) {
+        self.changed.notify_one();
     }
     fn pulled(&self, image: &str, took: Duration, size: u64) {
         let took = format!("{:.3}s", took.as_secs_f64());

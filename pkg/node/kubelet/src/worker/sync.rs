@@ -293,6 +293,7 @@ impl Worker {
     async fn create_sandbox(&mut self, pod: &Arc<Pod>, config: &v1::PodSandboxConfig) -> Result<String, SyncError> {
         make_folder(&crate::logs::log_directory(pod))?;
         let handler = self.kubelet.runtime_handler(pod).await?;
+        self.kubelet.images.ensure_sandbox_image().await.map_err(|error| self.without_sandbox(pod, error))?;
         match self.kubelet.runtime.run_pod_sandbox(config.clone(), &handler).await {
             Ok(id) => {
                 self.kubelet.pleg.remember(&id, pod.uid());
