@@ -121,12 +121,12 @@ fn deploy(k: &Kubectl, name: &str, image: &str, has_secret: bool) -> anyhow::Res
     .map(drop)
 }
 
-fn run_on(k: &Kubectl, name: &str, node: &str, image: &str) -> anyhow::Result<()> {
+pub(super) fn run_on(k: &Kubectl, name: &str, node: &str, image: &str) -> anyhow::Result<()> {
     k.run(&format!("run {name} --image={image} --overrides='{}'", json!({"spec": {"nodeName": node}}))).map(drop)
 }
 
 /// A pod with this image gets an Event with the cause.
-fn fails(k: &Kubectl, name: &str, node: &str, image: &str, cause: &str) -> anyhow::Result<()> {
+pub(super) fn fails(k: &Kubectl, name: &str, node: &str, image: &str, cause: &str) -> anyhow::Result<()> {
     run_on(k, name, node, image)?;
     let events = format!("get events --field-selector=involvedObject.name={name} -o 'jsonpath={{.items[*].message}}'");
     k.until(LIMIT, &events, |text| text.contains(cause))?;

@@ -33,6 +33,7 @@ pub mod partition;
 mod permits;
 mod policies;
 mod power;
+mod pulls;
 pub mod registry;
 pub mod s3;
 mod scenarios;

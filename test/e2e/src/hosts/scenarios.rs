@@ -42,6 +42,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("an_administrators_year", super::year::played),
     ("roles_stay_when_every_link_is_lossy", super::lossy::roles_stay),
     ("a_lossy_server_gives_way", super::lossy::a_server_gives_way),
+    ("pulls_work_with_each_snapshotter", super::pulls::work_everywhere),
     ("no_request_stops_a_server", super::growth::is_contained),
     ("installed_killed_and_uninstalled", installing::installed_and_removed),
     ("machines_that_miss_a_rotation_return", super::lockouts::end_with_a_token),
