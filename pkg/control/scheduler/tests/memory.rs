@@ -31,7 +31,7 @@ fn typical(n: usize) -> Arc<Pod> {
         "labels":{{"app":"web","pod-template-hash":"7754b849c6"}},
         "ownerReferences":[{{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"web-7754b849c6","uid":"6b07017c-93ec-422e-913b-de7","controller":true,"blockOwnerDeletion":true}}]}},
         "spec":{{"volumes":[{{"name":"kube-api-access-{n:05}","projected":{{"sources":[{{"serviceAccountToken":{{"expirationSeconds":3607,"path":"token"}}}}]}}}}],
-        "containers":[{{"name":"web","image":"docker.io/coracle/web:v1","resources":{{"requests":{{"cpu":"100m","memory":"100Mi"}}}},
+        "containers":[{{"name":"web","image":"coracle.invalid/web:v1","resources":{{"requests":{{"cpu":"100m","memory":"100Mi"}}}},
         "volumeMounts":[{{"name":"kube-api-access-{n:05}","readOnly":true,"mountPath":"/var/run/secrets/kubernetes.io/serviceaccount"}}],
         "terminationMessagePath":"/dev/termination-log","terminationMessagePolicy":"File","imagePullPolicy":"IfNotPresent"}}],
         "restartPolicy":"Always","terminationGracePeriodSeconds":30,"dnsPolicy":"ClusterFirst","serviceAccountName":"default","serviceAccount":"default",
