@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::UserInfo;
+use apimachinery::fields::escape;
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 
@@ -31,7 +32,7 @@ impl ReviewedAccess {
             user,
             resource: resource.filter(|v| !v.is_null()).map(|v| fields.map(|f| text(v, f))),
             non_resource: non_resource.filter(|v| !v.is_null()).map(|v| ["path", "verb"].map(|f| text(v, f))),
-            field_selector: resource.map(|v| v.str_at("fieldSelector/rawSelector").to_owned()).unwrap_or_default(),
+            field_selector: resource.map(|v| selector_text(&v["fieldSelector"])).unwrap_or_default(),
         }
     }
 
@@ -40,7 +41,7 @@ impl ReviewedAccess {
         match (&self.resource, &self.non_resource) {
             (Some([namespace, verb, group, version, resource, subresource, name]), _) => Attributes {
                 namespace,
-                api_version: version,
+                api_version: if version.is_empty() { "*" } else { version },
                 subresource,
                 name,
                 field_selector: &self.field_selector,
@@ -52,6 +53,24 @@ impl ReviewedAccess {
     }
 }
 
+/// A review gives a field selector as text or as requirements. Like upstream, this skips requirements that the text
+/// cannot express, which only widens the question.
+fn selector_text(selector: &Value) -> String {
+    if let Some(text) = selector["rawSelector"].as_str() {
+        return text.to_owned();
+    }
+    let terms = selector.array_at("requirements").iter().filter_map(|requirement| {
+        let (operator, value) = match (requirement.str_at("operator"), requirement.array_at("values")) {
+            ("In", [value]) => ("=", value),
+            ("NotIn", [value]) => ("!=", value),
+            _ => return None,
+        };
+        let key = requirement.str_at("key");
+        (escape(key) == key).then_some(format!("{key}{operator}{}", escape(value.as_str()?)))
+    });
+    terms.collect::<Vec<_>>().join(",")
+}
+
 fn user_of(spec: &Value) -> UserInfo {
     let texts = |v: &Value| -> Vec<String> {
         v.as_array().into_iter().flatten().filter_map(|t| t.as_str().map(str::to_owned)).collect()
@@ -59,7 +78,7 @@ fn user_of(spec: &Value) -> UserInfo {
     let extra: BTreeMap<String, Vec<String>> = spec
         .get("extra")
         .and_then(Value::as_object)
-        .map(|map| map.iter().map(|(k, v)| (k.to_ascii_lowercase(), texts(v))).collect())
+        .map(|map| map.iter().map(|(k, v)| (k.clone(), texts(v))).collect())
         .unwrap_or_default();
     UserInfo {
         name: spec.str_at("user").to_owned(),
@@ -84,4 +103,20 @@ pub fn access_of_review(authorizer: &dyn Authorizer, access: &ReviewedAccess) ->
         status["reason"] = reason.into();
     }
     status
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requirements_become_a_field_selector() {
+        let requirements = json!([
+            { "key": "spec.nodeName", "operator": "In", "values": ["a"] },
+            { "key": "b", "operator": "NotIn", "values": ["c,d"] },
+            { "key": "e", "operator": "In", "values": ["f", "g"] },
+            { "key": "h=i,j", "operator": "In", "values": ["k"] },
+        ]);
+        assert_eq!(selector_text(&json!({ "requirements": requirements })), r"spec.nodeName=a,b!=c\,d");
+    }
 }

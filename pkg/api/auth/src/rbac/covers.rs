@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::rule::Rule;
+use super::rule::{Rule, url_matches};
 
 /// Returns the parts of `wanted` that `held` does not include.
 pub fn missing(held: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
@@ -38,7 +38,7 @@ fn includes(held: &Rule, atom: &Rule) -> bool {
         return false;
     }
     if let Some(url) = atom.non_resource_urls.first() {
-        return held.non_resource_urls.iter().any(|h| url_includes(h, url));
+        return held.non_resource_urls.iter().any(|h| url_matches(h, url));
     }
     has(&held.api_groups, &atom.api_groups)
         && atom.resources.iter().all(|wanted| held.resources.iter().any(|h| resource_includes(h, wanted)))
@@ -50,10 +50,6 @@ fn resource_includes(held: &str, wanted: &str) -> bool {
     held == "*"
         || held == wanted
         || matches!((held.split_once('/'), wanted.split_once('/')), (Some(("*", h)), Some((_, w))) if h == w)
-}
-
-fn url_includes(held: &str, wanted: &str) -> bool {
-    held == wanted || held.strip_suffix('*').is_some_and(|prefix| wanted.trim_end_matches('*').starts_with(prefix))
 }
 
 /// Joins atoms for messages: all verbs of a resource (and name) together.

@@ -17,12 +17,16 @@ pub struct IndexedRules {
     urls: Vec<u32>,
 }
 
+fn without_subresource(resource: &str) -> &str {
+    resource.split_once('/').map_or(resource, |(parent, _)| parent)
+}
+
 impl IndexedRules {
     pub fn new(rules: Vec<Rule>) -> Self {
         let mut index = Self { rules, ..Self::default() };
         for (i, rule) in (0u32..).zip(&index.rules) {
             for resource in &rule.resources {
-                let parent = resource.split_once('/').map_or(resource.as_str(), |(parent, _)| parent);
+                let parent = without_subresource(resource);
                 let list = match parent {
                     "*" => &mut index.wildcards,
                     _ => index.by_resource.entry(parent.into()).or_default(),
@@ -50,7 +54,7 @@ impl IndexedRules {
                     && rule.non_resource_urls.iter().any(|u| url_matches(u, attributes.path))
             });
         }
-        let named = self.by_resource.get(attributes.resource).into_iter().flatten();
+        let named = self.by_resource.get(without_subresource(attributes.resource)).into_iter().flatten();
         named.chain(&self.wildcards).map(rule).any(|rule| {
             rule.allows_verb(attributes.verb)
                 && rule.allows_group(attributes.api_group)

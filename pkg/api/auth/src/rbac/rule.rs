@@ -103,17 +103,17 @@ impl Rule {
     }
 }
 
-/// Compares with a resource as roles name it: `*`, `pods`, `pods/log` or `*/log`.
+/// Compares with a resource as roles name it: `*`, `pods`, `pods/log` or `*/log`. Like upstream's `ResourceMatches`, it
+/// compares the joined text, so an access review may ask for the resource `pods/log`.
 pub(super) fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
-    if rule == "*" {
-        return true;
+    if subresource.is_empty() {
+        return rule == "*" || rule == resource;
     }
-    match rule.split_once('/') {
-        None => subresource.is_empty() && rule == resource,
-        Some((parent, sub)) => !subresource.is_empty() && sub == subresource && (parent == "*" || parent == resource),
-    }
+    let parent = rule.strip_suffix(subresource).and_then(|rest| rest.strip_suffix('/'));
+    rule == "*" || parent.is_some_and(|parent| parent == "*" || parent == resource)
 }
 
+/// Follows upstream's `NonResourceURLMatches`: any number of stars may end a prefix.
 pub(super) fn url_matches(rule: &str, path: &str) -> bool {
-    rule == "*" || rule == path || rule.strip_suffix('*').is_some_and(|prefix| path.starts_with(prefix))
+    rule == path || (rule.ends_with('*') && path.starts_with(rule.trim_end_matches('*')))
 }
