@@ -40,6 +40,8 @@ impl Endpoint for Webhook {
 pub async fn webhook(flag: &str, kubeconfig: Option<&Path>) -> anyhow::Result<Option<Arc<dyn Endpoint>>> {
     let Some(path) = kubeconfig else { return Ok(None) };
     let (client, target) = client::webhook_from_kubeconfig(path).await.with_context(|| format!("--{flag}"))?;
+    let (url_path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    let target = apiserver::webhook_path(url_path) + query;
     Ok(Some(Arc::new(Webhook { client, target })))
 }
 

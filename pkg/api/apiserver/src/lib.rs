@@ -35,7 +35,7 @@ mod upkeep;
 pub use crate::http::body::{BoxError, RequestBody, ResponseBody};
 pub use admit::ChainHook;
 pub use connections::Bounds;
-pub use outbound::Outbound;
+pub use outbound::{Outbound, webhook_path};
 pub use server::{InProcess, Server};
 pub use state::joining::Joining;
 pub use state::{ClientAuthorities, Component, Config, snapshots};

@@ -148,7 +148,7 @@ fn url(errors: &mut ErrorList, at: &Path, url: &str) {
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let authority = if scheme.is_empty() { "" } else { rest.split('/').next().unwrap_or("") };
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    if scheme != "https" {
+    if !scheme.eq_ignore_ascii_case("https") {
         let why = format!("'https' is the only allowed URL scheme{FORM}");
         errors.push(Error::invalid(at, scheme, why));
     }

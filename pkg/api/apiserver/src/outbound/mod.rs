@@ -33,7 +33,7 @@ use crate::http::body::BoxError;
 
 pub use conversion::Conversion;
 pub use dial::KubeletDialer;
-pub use place::Destination;
+pub use place::{Destination, webhook_path};
 pub use trust::Trust;
 
 /// The body of a request.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use apimachinery::meta::ObjectExt as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde_json::Value;
 
 /// An HTTPS server.
@@ -22,6 +23,37 @@ pub enum Destination {
 
 const HTTPS: u16 = 443;
 
+/// The bytes that Go's `net/url` escapes in a path.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
+
+/// The path that a webhook is called at. client-go decodes the configured one, cleans it with `path.Join`, and encodes
+/// it again; servers in Go answer any other spelling with a redirect.
+pub fn webhook_path(configured: &str) -> String {
+    let decoded: Vec<u8> = percent_decode_str(configured).collect();
+    let mut segments = Vec::new();
+    for segment in decoded.split(|byte| *byte == b'/') {
+        match segment {
+            b"" | b"." => {}
+            b".." => _ = segments.pop(),
+            name => segments.push(name),
+        }
+    }
+    format!("/{}", percent_encode(&segments.join(&b'/'), ESCAPED))
+}
+
 impl Destination {
     /// Parses the `clientConfig` of a webhook. Also returns the path of its URL.
     ///
@@ -30,16 +62,17 @@ impl Destination {
     /// Only for values that validation refuses.
     pub fn of_client_config(config: &Value) -> Result<(Self, String), String> {
         if let Some(service) = config.get("service").filter(|service| !service.is_null()) {
-            let path = service.str_at("path");
-            let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-            return Ok((Self::of_service(service), path));
+            return Ok((Self::of_service(service), webhook_path(service.str_at("path"))));
         }
-        let url: http::Uri = config.str_at("url").parse().map_err(|error| format!("{error}"))?;
+        // Go accepts more characters in a path than `Uri` does.
+        let url = config.str_at("url").split(['?', '#']).next().unwrap_or_default();
+        let (origin, path) = url.split_at(url.match_indices('/').nth(2).map_or(url.len(), |(at, _)| at));
+        let url: http::Uri = origin.parse().map_err(|error| format!("{error}"))?;
         let host =
             url.host().filter(|_| url.scheme_str() == Some("https")).ok_or("webhook URL must be https://host")?;
         // Brackets around IPv6 addresses are only used in URLs.
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        Ok((Self::Host { name, port: url.port_u16().unwrap_or(HTTPS) }, url.path().to_owned()))
+        Ok((Self::Host { name, port: url.port_u16().unwrap_or(HTTPS) }, webhook_path(path)))
     }
 
     /// Parses `{ namespace, name, port }`.
@@ -80,6 +113,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn paths_are_cleaned() {
+        let path_of = |config| Destination::of_client_config(&config).unwrap().1;
+        for (configured, called) in [
+            ("//a", "/a"),
+            ("/a/", "/a"),
+            ("/a//b", "/a/b"),
+            ("/../a/./b/../c", "/a/c"),
+            ("//", "/"),
+            ("/a%2F%2fb%2D", "/a/b-"),
+            ("/a b/é:%3F", "/a%20b/%C3%A9:%3F"),
+            ("/a/?", "/a"),
+        ] {
+            assert_eq!(path_of(json!({"url": format!("https://example.com{configured}")})), called);
+        }
+        assert_eq!(path_of(json!({"service": {"path": "/a/"}})), "/a");
+    }
 
     #[test]
     fn client_configurations_have_an_address_and_a_path() {
