@@ -37,6 +37,10 @@ pub const ROW: Row = Row {
         prepare_for_status_update: crate::strategy::keep_labels_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_LABELS,
         validate_status_update: validate_status,
+        // The controller copies annotations to ReplicaSets, so clients can wait until it has seen them.
+        generation_changed: Some(|new, old| {
+            crate::strategy::spec_changed(new, old) || new["metadata"]["annotations"] != old["metadata"]["annotations"]
+        }),
         ..super::STRATEGY
     },
     ..super::row("deployments", "deployment", "Deployment")

@@ -81,19 +81,22 @@ async fn the_generation_of_every_kind_counts_changes_of_the_spec() {
             // Some labels have a meaning.
             labelled["metadata"]["labels"] = json!({ "a": "b" });
         }
-        check("labelled", &api.merge(&one, &labelled).await.expect(200), 1);
+        // For a Deployment, each change of the annotations counts too.
+        let annotated = i64::from(row.plural == "deployments");
+        let settled = 1 + 2 * annotated;
+        check("labelled", &api.merge(&one, &labelled).await.expect(200), 1 + annotated);
         let mut wished = made.clone();
         wished.metadata_mut().remove("resourceVersion");
         wished["metadata"]["generation"] = json!(9);
         wished["metadata"]["resourceVersion"] = api.get(&one).await.expect(200).resource_version().into();
-        check("put", &api.put(&one, &wished).await.expect(200), 1);
+        check("put", &api.put(&one, &wished).await.expect(200), settled);
         if row.subresources.iter().any(|sub| sub.name == "status") {
             let status =
                 api.merge(&format!("{one}/status"), &json!({ "metadata": { "annotations": { "c": "d" } } })).await;
-            check("status", &status.expect(200), 1);
+            check("status", &status.expect(200), settled);
         }
         let dying = api.send_json("DELETE", &one, &json!({ "gracePeriodSeconds": 0 })).await.json();
-        if counts && generation(&dying) != Some(2) {
+        if counts && generation(&dying) != Some(settled + 1) {
             faults.push(format!("{} deleted: {:?}", row.kind, generation(&dying)));
         }
         let released = json!({ "metadata": { "finalizers": null } });

@@ -195,8 +195,8 @@ impl Sync<'_> {
         let api: Api<Deployment> = Api::namespaced(self.controller.context.client.clone(), self.deployment.namespace());
         let mut wanted = (*self.deployment).clone();
         wanted.metadata.annotations.get_or_insert_default().insert(revision::REVISION.into(), number.into());
-        // The status written at the end of the sync is based on this version.
-        self.deployment = api.replace(self.deployment.name(), &PostParams::default(), &wanted).await?.into();
+        // The status written at the end of the sync is based on this version. The main endpoint would begin a generation.
+        self.deployment = api.replace_status(self.deployment.name(), &PostParams::default(), &wanted).await?.into();
         Ok(())
     }
 
