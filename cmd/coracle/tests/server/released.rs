@@ -59,15 +59,12 @@ async fn answered(client: &client::Client, sample: &[Value]) -> BTreeMap<String,
     found
 }
 
-/// Newer versions write `null` where upstream does; version 1 left the field out.
-fn without_null(value: &mut Value) {
-    match value {
-        Value::Object(map) => {
-            map.retain(|_, value| !value.is_null());
-            map.values_mut().for_each(without_null);
-        }
-        Value::Array(items) => items.iter_mut().for_each(without_null),
-        _ => {}
+/// Newer versions write nulls and zero values where upstream does; earlier ones left many of these fields out.
+fn with_unset_fields(object: &mut Value) {
+    let api_version = object["apiVersion"].as_str().unwrap();
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    if let Some(type_) = schema::Type::lookup(group, version, object["kind"].as_str().unwrap()) {
+        schema::complete(type_, object);
     }
 }
 
@@ -118,8 +115,8 @@ async fn assert_same_objects(folder: &Path, data: &Path) {
             differences.push(format!("{name} is gone"));
             continue;
         };
+        with_unset_fields(&mut old);
         for object in [&mut old, &mut new] {
-            without_null(object);
             without_new_status(object);
         }
         without_new_rules(&mut old, &mut new);

@@ -184,6 +184,10 @@ impl Strategy for BuiltIn {
 
     fn convert(&self, object: &mut Object, api_version: &str) -> ApiResult<()> {
         (self.functions().convert)(object, api_version);
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        if let Some(type_) = Type::lookup(group, version, self.0.kind) {
+            schema::complete_converted(type_, object);
+        }
         Ok(())
     }
 

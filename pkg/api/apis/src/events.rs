@@ -41,7 +41,6 @@ pub const ROWS: &[Row] = &[Row {
 }];
 
 const STRATEGY: Functions = Functions {
-    default: |event| object_mut(event).default_text("type", "Normal"),
     validate,
     validate_update: |new, _| validate(new),
     allow_create_on_update: true,

@@ -43,7 +43,7 @@ pub struct Resource {
     /// Identifies the schema that objects of a custom kind are stored with: a hash of the storage version and its
     /// schema, kept beside each object. While it matches, reads return the stored bytes; otherwise the object is
     /// brought into the current form on read, and its next write stores that form. Upstream decodes each object on
-    /// every read. `None` for built-in kinds, whose form never changes.
+    /// every read. `None` for built-in kinds.
     pub form: Option<String>,
     pub strategy: Box<dyn Strategy>,
 }

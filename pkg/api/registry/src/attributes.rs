@@ -10,7 +10,7 @@ use storage::{Attributes, StoredObject};
 
 use crate::keys;
 
-/// The field that holds the form of a custom object: see [`Resource::form`].
+/// The field that holds the form of a stored object: see [`Resource::form`] for custom kinds.
 pub const FORM: &str = "";
 
 /// The attributes to store beside the body of `object`, which is in the storage version.

@@ -8,9 +8,9 @@ use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, UserInf
 use async_trait::async_trait;
 use model::{Resource, Version};
 use serde_json::Value;
-use storage::{Companion, NewObject};
+use storage::Companion;
 
-use crate::{attributes, keys};
+use crate::{forms, keys};
 
 /// The operation on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,13 +188,15 @@ impl crate::Registry {
     fn companion(&self, quota: &Value) -> Option<Companion> {
         let row = self.built_in.resource("", "resourcequotas")?;
         let seen = self.storage.get(&keys::object(row, quota.namespace(), quota.name()))?;
-        let object = NewObject::encode(quota, attributes::of(row, quota));
+        let object = forms::encode_built_in(row, quota, None);
         (seen.revision().get().to_string() == quota.resource_version()).then_some(Companion::Replace { seen, object })
     }
 
     /// Runs admission for an object that is not stored itself: an Eviction or a Binding.
     pub async fn admit_create(&self, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) -> ApiResult<()> {
-        self.own_unstored(call, kind, object);
+        if call.admission.reads_managed_fields() {
+            self.own_unstored(call, kind, object);
+        }
         let review = call.review_as(Operation::Create, kind.clone());
         call.admission.mutate(&review, Some(object), None).await?;
         call.admission.validate(&review, Some(object), None).await

@@ -93,7 +93,7 @@ impl Registry {
             let why = "create not allowed while custom resource definition is terminating";
             return Err(ApiError::forbidden(&call.group_resource(), object.name(), why));
         }
-        forms::to_judged(call, &mut object)?;
+        forms::to_judged(call.resource, call.version, &mut object)?;
         strategy.default(&mut object);
         size::check(&object, None)?;
         let mut managed_fields = match ownership {
@@ -178,7 +178,7 @@ impl Registry {
                 built.object.clone_from(unallocated);
             }
             match created {
-                Ok(Some(stored)) => return Ok(stored.body().clone()),
+                Ok(Some(stored)) => return forms::current_body(call.resource, stored),
                 Ok(None) => {}
                 Err(StorageError::KeyExists { .. }) => return Err(self.exists(call, &key, &built.object)),
                 Err(other) => return Err(from_storage(other)),
@@ -205,6 +205,5 @@ impl Registry {
 /// Serializes a checked object that is not stored.
 pub(crate) fn answer(resource: &Resource, object: &Value) -> ApiResult<Bytes> {
     // A tree of strings, numbers and maps with string keys can always be serialized.
-    let bytes = |object: &Value| serde_json::to_vec(&Ordered(object)).unwrap_or_default().into();
-    Ok(if resource.form.is_none() { bytes(object) } else { bytes(&forms::stored_version(resource, object)?) })
+    Ok(serde_json::to_vec(&Ordered(&forms::stored_version(resource, object)?)).unwrap_or_default().into())
 }

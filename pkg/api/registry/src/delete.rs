@@ -77,7 +77,7 @@ impl Registry {
             Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) => (stored, false),
             Outcome::Unchanged(None) => return Err(call.not_found()),
         };
-        Ok((Deleted { body: forms::current(call.resource, stored)?.body().clone(), gone }, next))
+        Ok((Deleted { body: forms::current_body(call.resource, stored)?, gone }, next))
     }
 
     /// Deletes all objects that `query` selects, or one page if it has a limit. Returns the list.
@@ -130,7 +130,7 @@ impl Step<'_> {
         if options.only_unreadable {
             return if is_readable(&stored) { Err(readable(call)) } else { Ok(storage::Change::Delete) };
         }
-        let old = forms::judged(call, &stored)?;
+        let old = forms::judged(call.resource, call.version, &stored)?;
         match self.marked {
             Some(uid) if uid != old.uid() => return Err(call.not_found()),
             Some(_) => {}

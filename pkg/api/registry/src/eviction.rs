@@ -5,13 +5,13 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::status::{Cause, Details};
 use apimachinery::{ApiError, ApiResult};
 use serde_json::{Value, json};
-use storage::{NewObject, StoredObject};
+use storage::StoredObject;
 
 use crate::call::{Call, DeleteOptions, NoAdmission};
 use crate::delete::readable;
 use crate::errors::flatten;
 use crate::pods::set_condition;
-use crate::{Registry, attributes};
+use crate::{Registry, forms};
 
 /// Maximum number of evictions per budget that its controller has not processed yet.
 const DISRUPTED_PODS_MAX: usize = 2000;
@@ -144,8 +144,7 @@ fn take_one(
         });
         set_condition(&mut budget, condition);
     }
-    let attributes = attributes::of(resource, &budget);
-    Ok(storage::Change::Put(NewObject::encode(&budget, attributes)))
+    Ok(storage::Change::Put(forms::encode_built_in(resource, &budget, None)))
 }
 
 fn is_ready(pod: &Value) -> bool {

@@ -87,6 +87,8 @@ pub struct ListQuery {
     pub version_match: ResourceVersionMatch,
     /// Whether the request has `sendInitialEvents`, which only watches accept.
     pub initial_events: bool,
+    /// Returns the objects as they are stored, even if they lack fields.
+    pub as_stored: bool,
 }
 
 pub struct ListPage {
@@ -223,7 +225,7 @@ impl Registry {
         query: &ListQuery,
     ) -> Result<ListPage, ListError> {
         let mut page = self.list_stored(resource, namespace, query)?;
-        if resource.form.is_some() {
+        if !query.as_stored {
             let current = page.items.into_iter().map(|stored| forms::current(resource, stored));
             page.items = current.collect::<ApiResult<_>>()?;
         }

@@ -167,15 +167,13 @@ impl Registry {
         managers.to_json()
     }
 
-    /// Makes the caller the owner of the fields of a body that is not stored, if admission can see that.
+    /// Makes the caller the owner of the fields of a body that is not stored.
     pub fn own_unstored(&self, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) {
-        if call.admission.reads_managed_fields() {
-            let (kind, now) = (Unstored(kind), metadata::now());
-            let api_version = &kind.api_version();
-            let writer = Writer { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
-            let managers = managed::track_create(Updater::new(&kind), object, writer);
-            put(object, managers.encode());
-        }
+        let (kind, now) = (Unstored(kind), metadata::now());
+        let api_version = &kind.api_version();
+        let writer = Writer { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
+        let managers = managed::track_create(Updater::new(&kind), object, writer);
+        put(object, managers.encode());
     }
 
     /// Makes the caller the owner of the fields that differ between `old` and `new`, both in the storage version.

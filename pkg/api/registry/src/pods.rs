@@ -3,12 +3,12 @@
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, field};
 use serde_json::{Value, json};
-use storage::{NewObject, StoredObject};
+use storage::StoredObject;
 
 use crate::call::Call;
 use crate::errors::flatten;
 use crate::errors::{check_precondition, check_uid, from_storage};
-use crate::{Registry, attributes, keys, metadata};
+use crate::{Registry, forms, keys, metadata};
 
 impl Registry {
     /// Assigns a pod to the node in `binding`. `call` is for `pods`, with the pod's name. The caller has
@@ -76,8 +76,7 @@ fn bind_once(call: &Call<'_>, binding: &Value, current: Option<StoredObject>) ->
     if call.dry_run {
         return Ok(storage::Change::Keep);
     }
-    let attributes = attributes::of(call.resource, &pod);
-    Ok(storage::Change::Put(NewObject::encode(&pod, attributes)))
+    Ok(storage::Change::Put(forms::encode_built_in(call.resource, &pod, None)))
 }
 
 /// Sets a condition in the object's status by its type. The transition time only changes with the status.

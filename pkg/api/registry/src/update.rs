@@ -94,7 +94,7 @@ impl Registry {
             Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) | Outcome::Deleted(stored) => stored,
             Outcome::Unchanged(None) => return Err(call.not_found()),
         };
-        Ok(Written { body: stored.body().clone(), created: attempt.created })
+        Ok(Written { body: forms::current_body(call.resource, stored)?, created: attempt.created })
     }
 
     async fn update_once(
@@ -183,7 +183,7 @@ impl Registry {
         attempt: &mut Attempt,
     ) -> ApiResult<storage::Change> {
         let strategy = &*call.resource.strategy;
-        let old = forms::judged(call, stored)?;
+        let old = forms::judged(call.resource, call.version, stored)?;
         let (mut new, ownership) = self.changed(call, change, &old)?;
         metadata::settle_namespace(call, &mut new)?;
         metadata::check_name(call, &new)?;
@@ -191,7 +191,7 @@ impl Registry {
         if matches!(change, Change::Replace(_)) {
             metadata::dedup_owners(call, &mut new, Seen::InRequest);
         }
-        forms::to_judged(call, &mut new)?;
+        forms::to_judged(call.resource, call.version, &mut new)?;
         strategy.default(&mut new);
         size::check(&new, Some(&old))?;
         if ownership == Ownership::Writer {
@@ -220,8 +220,8 @@ impl Registry {
         }
         attempt.charged = self.charge(&review, &new, Some(&old)).await?;
         attempt.charged.companions.extend(self.services.allocate(call, &mut new, Some(&old)).await?);
-        if managed::is_unchanged(&new, &old) && forms::is_current(call.resource, stored) {
-            attempt.dry = call.dry_run.then(|| stored.body().clone());
+        if managed::is_unchanged(&new, &old) && !forms::needs_migration(call.resource, stored) {
+            attempt.dry = call.dry_run.then(|| forms::current_body(call.resource, stored.clone())).transpose()?;
             return Ok(storage::Change::Keep);
         }
         finish(call, Prepared::whole(new), attempt)

@@ -33,6 +33,8 @@ pub struct WatchQuery {
     pub send_initial_events: Option<bool>,
     /// Whether the request has `continue`, which only lists accept.
     pub continues: bool,
+    /// Returns the objects as they are stored, even if they lack fields.
+    pub as_stored: bool,
 }
 
 /// An event for a watcher.
@@ -57,6 +59,7 @@ pub struct Watch {
     told: u64,
     inner: storage::Watch,
     storage: Storage,
+    as_stored: bool,
     ended: bool,
 }
 
@@ -103,7 +106,7 @@ impl Registry {
         };
         let wants_initial = query.wants_initial(revision);
         let (initial, from) = if wants_initial {
-            self.initial(resource, &prefix, &query.selection, revision)?
+            self.initial(resource, &prefix, &query, revision)?
         } else {
             (VecDeque::new(), revision.filter(|rv| *rv > 0).unwrap_or_else(|| self.revision()))
         };
@@ -130,6 +133,7 @@ impl Registry {
             told: from,
             inner,
             storage: self.storage.clone(),
+            as_stored: query.as_stored,
             ended: false,
         })
     }
@@ -150,15 +154,15 @@ impl Registry {
         &self,
         resource: &Resource,
         prefix: &str,
-        selection: &Selection,
+        query: &WatchQuery,
         revision: Option<u64>,
     ) -> ApiResult<(VecDeque<StoredObject>, u64)> {
         let at = revision.filter(|rv| *rv > 0).map_or(At::Newest, At::NotOlderThan);
         // The prefix of one object may match other names too, so the selection is applied as well.
         let page = self.storage.list(prefix, &ListOptions { at, ..ListOptions::default() }).map_err(from_storage)?;
-        let items = page.items.into_iter().filter(|object| selection.matches(resource, object));
-        let items = items.map(|object| forms::current(resource, object)).collect::<ApiResult<_>>()?;
-        Ok((items, page.revision.get()))
+        let items = page.items.into_iter().filter(|object| query.selection.matches(resource, object));
+        let items = items.map(|object| if query.as_stored { Ok(object) } else { forms::current(resource, object) });
+        Ok((items.collect::<ApiResult<_>>()?, page.revision.get()))
     }
 }
 
@@ -188,10 +192,10 @@ impl Watch {
     /// The event, with its object in the current form.
     fn current(&self, event: WatchEvent) -> ApiResult<WatchEvent> {
         match event {
-            WatchEvent::Change { kind, object } => {
+            WatchEvent::Change { kind, object } if !self.as_stored => {
                 forms::current(&self.resource, object).map(|object| WatchEvent::Change { kind, object })
             }
-            bookmark => Ok(bookmark),
+            other => Ok(other),
         }
     }
 

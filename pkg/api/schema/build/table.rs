@@ -138,10 +138,11 @@ fn field_row(
         *slot = number.parse()?;
     }
     let (name, merge) = (names.add(row[1]), merges.add(merge_row(row)));
-    let (required, vanishes, always) = (row[4] == "r", row[10] == "z", row[10] == "a");
+    let (required, vanishes, always) = (row[4] == "r", row[10] == "z", matches!(row[10], "a" | "n"));
+    let null_pointer = row[10] == "n";
     Ok(format!(
         "FieldRow {{ name: {name}, container: Container::{container}, base: Base::{base}, target: {target}, wire: {wire:?}, \
-         required: {required}, vanishes: {vanishes}, always: {always}, merge: {merge} }},\n"
+         required: {required}, vanishes: {vanishes}, always: {always}, null_pointer: {null_pointer}, merge: {merge} }},\n"
     ))
 }
 

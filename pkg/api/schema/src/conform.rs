@@ -3,16 +3,14 @@
 //! `omitempty`, quantities and times become canonical, and base64 is checked.
 
 use std::fmt;
-use std::sync::OnceLock;
 
 use apimachinery::decode::TypeError;
 use apimachinery::decode::{STRICT_ERRORS_MAX, go_kind};
-use apimachinery::patch::Present;
 use apimachinery::{GroupVersionKind, quantity, time};
 use base64::Engine as _;
 use serde_json::{Map, Value};
 
-use crate::present::always_present;
+use crate::present::{add_unset, is_zero, zero};
 use crate::table::{Base, Container, Field, Type};
 
 /// The position of a value; kept on the stack during the walk.
@@ -76,47 +74,8 @@ pub fn conform_to(type_: Type, object: &mut Value) -> Result<Vec<String>, TypeEr
     Ok(walk.unknown)
 }
 
-/// The initial value of a struct field that Go holds by value; `None` for other fields. For `status` of a ReplicaSet it
-/// is `{"replicas": 0}`.
-pub fn zero_struct(of: Type, field: &str) -> Option<Value> {
-    let by_value = always_present(of.id()).contains(&(field, Present::Empty));
-    let target = of.field(field).and_then(Field::target).filter(|_| by_value)?;
-    Some(Value::Object(zero_of(target).clone()))
-}
-
-/// Go's output for a struct that nobody has set. Computed once per type.
-fn zero_of(of: Type) -> &'static Map<String, Value> {
-    type Zero = OnceLock<Map<String, Value>>;
-    static ZEROS: OnceLock<Box<[Zero]>> = OnceLock::new();
-    let zeros = ZEROS.get_or_init(|| Type::all().map(|_| Zero::new()).collect());
-    zeros[of.id().0 as usize].get_or_init(|| {
-        let mut zero = Map::new();
-        complete(of, &mut zero);
-        zero_scalars(of, &mut zero);
-        zero
-    })
-}
-
-/// Adds what Go always writes: structs held by value (`resources: {}`), and lists that are `null`. Some clients omit
-/// them and others cannot; without this, each would seem to change the other's objects.
-fn complete(of: Type, map: &mut Map<String, Value>) {
-    for (name, present) in always_present(of.id()) {
-        let is_set = |value: &Value| match value {
-            Value::Null => false,
-            Value::Array(items) => !items.is_empty(),
-            Value::Object(fields) => !fields.is_empty(),
-            _ => true,
-        };
-        if map.get(*name).is_some_and(is_set) {
-            continue;
-        }
-        let unset = match (present, of.field(name).and_then(Field::target)) {
-            (Present::Null, _) => Value::Null,
-            (Present::Empty, target) => Value::Object(target.map_or_else(Map::new, |target| zero_of(target).clone())),
-        };
-        map.insert((*name).to_owned(), unset);
-    }
-}
+/// Go's zero time, which counts as unset, in canonical form.
+const ZERO_TIMES: [&str; 2] = ["0001-01-01T00:00:00Z", "0001-01-01T00:00:00.000000Z"];
 
 struct Walk {
     unknown: Vec<String>,
@@ -141,7 +100,7 @@ impl Walk {
             map.remove(name.as_str());
         }
         outcome?;
-        complete(type_, map);
+        add_unset(type_, map);
         Ok(())
     }
 
@@ -183,7 +142,10 @@ impl Walk {
         match (field.container(), value) {
             (Container::One, value) => {
                 self.base(owner, field, value, place)?;
-                Ok(!(field.vanishes() && is_zero(value)))
+                Ok(match field.base() {
+                    Base::Time | Base::MicroTime => !ZERO_TIMES.iter().any(|zero| value == zero),
+                    _ => !(field.vanishes() && is_zero(value)),
+                })
             }
             (Container::List, Value::Array(items)) => {
                 self.items(owner, field, items, place)?;
@@ -238,7 +200,7 @@ impl Walk {
 
     fn base(&mut self, owner: Type, field: Field, value: &mut Value, place: &ValuePath<'_>) -> Result<(), String> {
         if value.is_null() {
-            *value = zero(field.base());
+            *value = zero(field.base()).clone();
             if !value.is_object() {
                 return Ok(());
             }
@@ -360,41 +322,9 @@ fn canonical_base64(text: &mut String) -> Result<(), String> {
     }
 }
 
-/// Adds the fields that Go writes for an empty struct: scalars without pointer and `omitempty`.
-fn zero_scalars(type_: Type, map: &mut Map<String, Value>) {
-    for field in type_.fields().filter(|f| f.is_always_written() && f.container() == Container::One) {
-        let scalar = matches!(field.base(), Base::String | Base::Bool | Base::Int32 | Base::Int64 | Base::Double);
-        if scalar && !map.contains_key(field.name()) {
-            map.insert(field.name().to_owned(), zero(field.base()));
-        }
-    }
-}
-
-/// Go's result for a null item or map value.
-fn zero(base: Base) -> Value {
-    match base {
-        Base::String | Base::Bytes => "".into(),
-        Base::Bool => false.into(),
-        Base::Int32 | Base::Int64 | Base::Double | Base::IntOrString => 0.into(),
-        Base::Quantity => "0".into(),
-        Base::Struct => Value::Object(Map::new()),
-        Base::Any | Base::Time | Base::MicroTime => Value::Null,
-        Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings => Value::Null,
-    }
-}
-
 /// A double as Go writes it: whole numbers without a fraction.
 pub(super) fn number(double: f64) -> Value {
     /// Up to this value an `f64` represents every whole number exactly.
     const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
     if double.fract() == 0.0 && double.abs() <= WHOLE_MAX { (double as i64).into() } else { double.into() }
-}
-
-fn is_zero(value: &Value) -> bool {
-    match value {
-        Value::String(s) => s.is_empty(),
-        Value::Bool(b) => !b,
-        Value::Number(n) => n.as_f64() == Some(0.0),
-        _ => false,
-    }
 }

@@ -11,6 +11,7 @@ pub mod fill;
 mod merge;
 mod present;
 pub mod protobuf;
+pub mod stored;
 mod table;
 
 #[cfg(test)]
@@ -23,10 +24,11 @@ use apimachinery::patch::TypeId;
 use serde_json::Value;
 
 pub use apimachinery::decode::go_kind;
-pub use conform::{conform, conform_to, zero_struct};
+pub use conform::{conform, conform_to};
 pub use decode::{decode, decode_error, strict_error, strict_messages};
 pub use defaults::{apply_defaults, default_value, walk, walk_mut};
 pub use merge::Schema;
+pub use present::{complete, complete_converted, zero_struct};
 pub use table::{Base, Container, Field, Type, roots};
 
 /// The type of a kind's root object, for merges.

@@ -85,6 +85,7 @@ pub(super) struct FieldRow {
     required: bool,
     vanishes: bool,
     always: bool,
+    null_pointer: bool,
     merge: u8,
 }
 
@@ -282,6 +283,11 @@ impl Field {
     /// Whether upstream's typed form contains the field even if nobody set it.
     pub fn is_always_written(self) -> bool {
         self.0.always
+    }
+
+    /// Whether the field is a pointer without `omitempty`, which Go writes as `null` if nobody set it.
+    pub(super) fn is_null_pointer(self) -> bool {
+        self.0.null_pointer
     }
 
     /// The declared list type; `None` if there is none, which means atomic.

@@ -86,13 +86,7 @@ impl Documents {
         let mut plain = BTreeMap::new();
         let legacy: Vec<&str> =
             groups.iter().filter(|(group, _)| group.is_empty()).flat_map(|(_, versions)| versions.clone()).collect();
-        plain.insert(
-            "/api".to_owned(),
-            json!({
-                "kind": "APIVersions", "versions": legacy,
-                "serverAddressByClientCIDRs": [{ "clientCIDR": "0.0.0.0/0", "serverAddress": "" }],
-            }),
-        );
+        plain.insert("/api".to_owned(), json!({ "kind": "APIVersions", "versions": legacy }));
         let named = groups.iter().filter(|(group, _)| !group.is_empty());
         let list: Vec<Value> = named.clone().map(|(group, versions)| api_group(group, versions)).collect();
         plain.insert("/apis".to_owned(), json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": list }));
@@ -189,7 +183,7 @@ fn aggregate(rows: &Catalogue, groups: &[&(&'static str, Vec<&'static str>)]) ->
                     json!({ "version": version, "freshness": "Current", "resources": resources })
                 })
                 .collect();
-            let mut metadata = json!({ "creationTimestamp": null });
+            let mut metadata = json!({});
             if !group.is_empty() {
                 metadata["name"] = (*group).into();
             }

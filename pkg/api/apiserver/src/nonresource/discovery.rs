@@ -1,6 +1,7 @@
 //! `/`, `/api` and `/apis`: the documents of discovery, with the groups that other servers serve.
 
 use std::borrow::Cow;
+use std::net::SocketAddr;
 
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
@@ -51,8 +52,13 @@ pub fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
         let own = serde_json::from_slice(&found.body).map_err(ApiError::internal)?;
         return aggregated(context, &Aggregated::new(&aggregation::with_items(&own, &remotes)), format);
     }
-    let document =
+    let mut document =
         if others { Cow::Owned(aggregation::with_groups(document, &remotes)) } else { Cow::Borrowed(document) };
+    if path == "/api" {
+        let address = SocketAddr::new(context.server.config.advertise_address, context.server.config.secure_port);
+        document.to_mut()["serverAddressByClientCIDRs"] =
+            json!([{ "clientCIDR": "0.0.0.0/0", "serverAddress": address }]);
+    }
     let mut response = respond::value(StatusCode::OK, &document, media(context)?)?;
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
     Ok(response)

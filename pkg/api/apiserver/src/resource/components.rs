@@ -46,7 +46,7 @@ fn status(name: &str, health: Result<(), String>) -> Value {
     }
     json!({
         "kind": "ComponentStatus", "apiVersion": "v1",
-        "metadata": { "name": name, "creationTimestamp": null }, "conditions": [condition],
+        "metadata": { "name": name }, "conditions": [condition],
     })
 }
 

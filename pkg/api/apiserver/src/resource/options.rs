@@ -85,6 +85,13 @@ fn selection(context: &Context<'_>, found: Found<'_>) -> ApiResult<Selection> {
     Ok(Selection::parse(found.resource, labels, fields)?.in_version(found.version.name))
 }
 
+/// Whether the client may be the proxy or DNS of an agent of 0.1.0, which cannot read the null lists of an EndpointSlice.
+/// The store has none. Kubernetes' own programs add a version to these names.
+fn reads_as_stored(context: &Context<'_>, found: Found<'_>) -> bool {
+    let agent = context.headers().get(http::header::USER_AGENT);
+    found.resource.group == "discovery.k8s.io" && agent.is_some_and(|agent| agent == "kube-proxy" || agent == "coredns")
+}
+
 pub fn list(context: &Context<'_>, found: Found<'_>) -> ApiResult<ListQuery> {
     let query = &context.query;
     let limit = query.number("limit")?.unwrap_or(0);
@@ -95,6 +102,7 @@ pub fn list(context: &Context<'_>, found: Found<'_>) -> ApiResult<ListQuery> {
         resource_version: query.get("resourceVersion").to_owned(),
         version_match: query.get("resourceVersionMatch").into(),
         initial_events: query.find("sendInitialEvents").is_some(),
+        as_stored: reads_as_stored(context, found),
     })
 }
 
@@ -108,6 +116,7 @@ pub fn watch(context: &Context<'_>, found: Found<'_>) -> ApiResult<WatchQuery> {
         allow_bookmarks: query.is_true("allowWatchBookmarks"),
         send_initial_events,
         continues: !query.get("continue").is_empty(),
+        as_stored: reads_as_stored(context, found),
     })
 }
 

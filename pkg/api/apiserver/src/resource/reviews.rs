@@ -1,7 +1,7 @@
 //! Token and access reviews, which are answered and not stored.
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::{ApiError, ApiResult, UserInfo, field};
+use apimachinery::{ApiError, ApiResult, UserInfo};
 use auth::authz::{ReviewedAccess, access_of_review};
 use auth::rbac::rules_of_review;
 use http::StatusCode;
@@ -23,10 +23,12 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -
         return subresource::bind_named(context, found, object).await;
     }
     settle_namespace(context, found, &mut object)?;
+    let kind = found.resource.gvk(found.version.name);
     let errors = found.resource.strategy.validate(&object);
     if !errors.is_empty() {
-        return Err(ApiError::invalid(&found.resource.gvk(found.version.name), object.name(), &errors));
+        return Err(ApiError::invalid(&kind, object.name(), &errors));
     }
+    context.registry().own_unstored(&context.call(found, "")?, &kind, &mut object);
     let status = match found.resource.plural {
         "tokenreviews" => token_review(context, &object).await?,
         "subjectaccessreviews" | "localsubjectaccessreviews" => access_review(context, &object, None),
@@ -35,9 +37,7 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -
         "selfsubjectreviews" => json!({ "userInfo": context.user.to_value() }),
         _ => return Err(method_not_allowed()),
     };
-    let map = object_mut(&mut object);
-    map.insert("status".to_owned(), status);
-    map.entry("metadata").or_insert_with(|| json!({ "creationTimestamp": null }));
+    object_mut(&mut object).insert("status".to_owned(), status);
     let mut response = respond::value(StatusCode::CREATED, &object, media)?;
     warnings::add(response.headers_mut(), &warnings);
     Ok(response)
@@ -58,8 +58,8 @@ async fn token_review(context: &Context<'_>, review: &Value) -> ApiResult<Value>
             }
             status
         }
-        Ok(None) => json!({ "authenticated": false, "error": "invalid bearer token" }),
-        Err(why) => json!({ "authenticated": false, "error": format!("[invalid bearer token, {why}]") }),
+        Ok(None) => json!({ "user": {}, "error": "invalid bearer token" }),
+        Err(why) => json!({ "user": {}, "error": format!("[invalid bearer token, {why}]") }),
     })
 }
 
@@ -86,9 +86,7 @@ fn access_review(context: &Context<'_>, review: &Value, me: Option<&UserInfo>) -
 fn rules_review(context: &Context<'_>, review: &Value) -> ApiResult<Value> {
     let namespace = review.str_at("spec/namespace");
     if namespace.is_empty() {
-        let path = field::Path::new("spec").child("namespace");
-        let kind = apimachinery::GroupVersionKind::new("authorization.k8s.io", "v1", "SelfSubjectRulesReview");
-        return Err(ApiError::invalid(&kind, "", &vec![field::Error::required(&path, "")]));
+        return Err(ApiError::bad_request("no namespace on request"));
     }
     Ok(rules_of_review(&context.server.config.policy, &context.user, namespace))
 }

@@ -3,6 +3,7 @@
 use apimachinery::annotate::Annotate as _;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::PatchType;
+use apimachinery::tree::Fill as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use http::StatusCode;
 use registry::{Application, Call, Change, Found, Replacement};
@@ -106,11 +107,10 @@ async fn token(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> Ap
     let account = registry.get(found.resource, &context.info.namespace, &context.info.name)?.decode();
     let call = context.call(found, "token")?;
     let spec = apimachinery::meta::object_mut(&mut object["spec"]);
-    spec.entry("expirationSeconds").or_insert(auth::token::DEFAULT_EXPIRATION_SECONDS.into());
+    spec.default_value("expirationSeconds", || auth::token::DEFAULT_EXPIRATION_SECONDS.into());
     object["status"] = serde_json::json!({ "token": "", "expirationTimestamp": null });
     object.metadata_mut().entry("namespace").or_insert(call.namespace.into());
     registry.own_unstored(&call, &kind, &mut object);
-    apimachinery::meta::object_mut(&mut object["spec"]).entry("boundObjectRef").or_insert(Value::Null);
     let review = call.review_as(registry::Operation::Create, kind.clone());
     call.admission.mutate(&review, Some(&mut object), None).await?;
     settle_token_owner(&kind, &mut object, &account)?;

@@ -235,13 +235,16 @@ impl Encoder {
     }
 
     fn bookmark(&mut self, found: Found<'_>, revision: u64, initial_end: bool) -> Value {
-        let mut metadata = json!({ "resourceVersion": revision.to_string(), "creationTimestamp": null });
+        let mut metadata = json!({ "resourceVersion": revision.to_string() });
         if initial_end {
             metadata["annotations"] = json!({ "k8s.io/initial-events-end": "true" });
         }
-        let object = json!({
+        let mut object = json!({
             "kind": found.resource.kind, "apiVersion": self.api_version, "metadata": metadata,
         });
+        if let Some(type_) = render::type_of(found) {
+            schema::complete(type_, &mut object);
+        }
         if self.media.form != Form::Table {
             return self.shaped(found, object);
         }

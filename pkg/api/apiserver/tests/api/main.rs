@@ -36,6 +36,7 @@ mod several;
 mod snapshots;
 mod streams;
 mod support;
+mod unset_fields;
 mod views;
 mod warnings;
 mod watches;

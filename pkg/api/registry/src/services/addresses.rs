@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use storage::{Change, Companion, NewObject, Storage, StorageError, StoredObject};
 
 use crate::errors::from_storage;
-use crate::{attributes, keys, managed, metadata};
+use crate::{forms, keys, managed, metadata};
 
 pub(super) const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 pub(super) const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
@@ -130,7 +130,7 @@ impl Ledger {
         });
         managed::own_made(&self.row, &mut object);
         metadata::fill_system_fields(&mut object);
-        NewObject::encode(&object, attributes::of(&self.row, &object))
+        forms::encode_built_in(&self.row, &object, None)
     }
 }
 

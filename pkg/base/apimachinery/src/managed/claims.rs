@@ -14,6 +14,7 @@ enum Before {
     Nothing,
     Null,
     Empty,
+    Zero(&'static Value),
 }
 
 impl Before {
@@ -21,6 +22,7 @@ impl Before {
         match present {
             Present::Empty => Self::Empty,
             Present::Null => Self::Null,
+            Present::Zero(zero) => Self::Zero(zero),
         }
     }
 
@@ -28,6 +30,7 @@ impl Before {
         match self {
             Self::Nothing => false,
             Self::Null => new.is_null(),
+            Self::Zero(zero) => new == zero,
             Self::Empty => new.as_object().is_some_and(Map::is_empty),
         }
     }

@@ -187,6 +187,7 @@ fn stand_in(present: Present) -> &'static Value {
     match present {
         Present::Empty => &EMPTY,
         Present::Null => &NULL,
+        Present::Zero(zero) => zero,
     }
 }
 

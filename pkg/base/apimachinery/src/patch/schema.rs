@@ -131,6 +131,8 @@ pub enum ScalarKind {
 pub enum Present {
     /// A struct held by value: `{}`.
     Empty,
-    /// A list or map without `omitempty`: `null`.
+    /// A time, or a list, map or pointer without `omitempty`: `null`.
     Null,
+    /// A scalar without `omitempty`: this zero value.
+    Zero(&'static Value),
 }

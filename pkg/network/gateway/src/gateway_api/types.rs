@@ -42,6 +42,7 @@ pub struct Condition {
     pub status: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    #[serde(deserialize_with = "client::null_as_empty")]
     pub last_transition_time: String,
     pub reason: String,
     pub message: String,

@@ -90,7 +90,7 @@ pub fn with_items(document: &Value, remotes: &Remotes) -> Value {
             remotes,
             "metadata/name",
             item_version,
-            |name, versions| json!({ "metadata": { "name": name, "creationTimestamp": null }, "versions": versions }),
+            |name, versions| json!({ "metadata": { "name": name }, "versions": versions }),
         );
     }
     document
