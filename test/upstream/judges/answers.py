@@ -4,9 +4,11 @@ import json
 import re
 from collections.abc import Iterator
 
+import protobuf
 from changes import Place, field_of
 from server import Answer, Json
 
+MISSING = object()
 SAME = "same"
 VERSION = "explained by a change since 1.34"
 INTENDED = "different on purpose"
@@ -22,7 +24,8 @@ OUTCOMES = [SAME, VERSION, INTENDED, LAX, STRICT, OBJECT, OWNERS, CODE, FIELDS, 
 
 # What Kubernetes changed between 1.34 and 1.37, as patterns for the description of a difference.
 VERSION_CHANGES = {
-    "autoscalers have a generation": r'^HorizontalPodAutoscaler metadata.generation: .*null',
+    "autoscalers have a generation": r'^HorizontalPodAutoscaler \S*metadata.generation: .*missing',
+    "CSINodes have a status": r"^CSINode \S*status: here {}, upstream missing",
     "the action RestartAllContainers": r'supported values: "Restart"',
     "lengths are counted in bytes": r"must be no more than \d+ (bytes|characters)",
     "sidecars may have restart rules": r"restartPolicyRules are not allowed for init containers",
@@ -31,9 +34,10 @@ VERSION_CHANGES = {
 # Where Coracle does not follow upstream. docs/conformance.md gives the reasons.
 INTENDED_DIFFERENCES = {
     "apply prunes nulls from custom resources": r'upstream 422: .*(in body must be of type \w+: "null"|some validation rules were not checked)',
-    "empty lists of EndpointSlices stay lists": r"^EndpointSlice (endpoints|ports): here \[\], upstream null",
     "an update that stores the same spec keeps the generation": r"^(EndpointSlice|NetworkPolicy) metadata.generation: here 1, upstream 2",
-    "CSIDrivers start at generation 1": r"^CSIDriver metadata.generation: here \d+, upstream (null|\d+)",
+    "CSIDrivers start at generation 1": r"^CSIDriver \S*metadata.generation: here \d+, upstream (missing|\d+)",
+    "claim templates name their source in both fields": r"[cC]laimTemplate\S*\.spec\.dataSource(Ref)?: here {.*}, upstream missing",
+    "metadata has the annotations of the whole object": r'^DaemonSet metadata.annotations.\*: here "1", upstream missing',
     "a dry run checks the range of node ports": r"here 422: \S+nodePort: .* not in the valid range",
     "a number is no schema": r"here 400: .*cannot unmarshal \w+ into Go value of type \S*JSONSchemaPropsOr",
     "large limits in schemas stay exact": r"^CustomResourceDefinition \S+(max|min)imum: here -?\d{17,},",
@@ -43,30 +47,35 @@ INTENDED_DIFFERENCES = {
 def without_chance(text: str) -> str:
     text = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UID", text)
     text = re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "TIME", text)
+    text = re.sub(r"eyJ[\w-]+\.[\w-]+\.[\w-]+", "TOKEN", text)
     text = re.sub(r"kube-api-access-\w{5}", "kube-api-access", text)
     text = re.sub(r'([nN]odePort": ?)3\d{4}', r"\g<1>30000", text)
     return re.sub(r"\b10\.43\.\d+\.\d+", "SERVICE-IP", text)
 
 
 def comparable(document: Json) -> Json:
-    document = json.loads(without_chance(json.dumps(document)))
-    metadata = document.get("metadata", {})
-    metadata.pop("resourceVersion", None)
-    # Their order depends on the clock.
-    metadata["managedFields"] = {f"{entry.get('manager')}/{entry['operation']}": entry for entry in metadata.get("managedFields", [])}
-    return document
+    def settled(fields: dict[str, Json]) -> Json:
+        if isinstance(fields.get("managedFields"), list):
+            # Their order depends on the clock.
+            fields["managedFields"] = {f"{one.get('manager')}/{one['operation']}/{one.get('subresource', '')}": one for one in fields["managedFields"]}
+        return fields | {key: "CHOSEN" for key in ("resourceVersion", "serverAddress") if fields.get(key)}
+
+    return json.loads(without_chance(json.dumps(document)), object_hook=settled)
+
+
+def shown(value: Json) -> str:
+    return "missing" if value is MISSING else json.dumps(value)
 
 
 def differences(here: Json, there: Json, path: Place = ()) -> Iterator[str]:
     if isinstance(here, dict) and isinstance(there, dict):
-        # Clients cannot tell a null from a missing field.
         for key in sorted({*here, *there}, key=lambda key: (key == "metadata", key)):
-            yield from differences(here.get(key), there.get(key), (*path, key))
+            yield from differences(here.get(key, MISSING), there.get(key, MISSING), (*path, key))
     elif isinstance(here, list) and isinstance(there, list) and len(here) == len(there):
         for index, pair in enumerate(zip(here, there)):
             yield from differences(*pair, (*path, index))
-    elif here != there:
-        yield f"{field_of(path)}: here {json.dumps(here)}, upstream {json.dumps(there)}"
+    elif shown(here) != shown(there):
+        yield f"{field_of(path)}: here {shown(here)}, upstream {shown(there)}"
 
 
 def place_of(difference: str) -> str:
@@ -80,9 +89,12 @@ def causes(answer: Answer) -> set[tuple[str, str, str]]:
 
 def judge(here: Answer, there: Answer, known: set[str]) -> tuple[str, list[str]]:
     """The outcome for two answers, and a description of each difference. Fields in `known` may differ."""
+    here, there = (one._replace(body=protobuf.decode(one.body)) if isinstance(one.body, bytes) else one for one in (here, there))
     if here.code < 300 and there.code < 300:
+        if here.code != there.code:
+            return OBJECT, [f"status code: here {here.code}, upstream {there.code}"]
         if found := [line for line in differences(comparable(here.body), comparable(there.body)) if place_of(line) not in known]:
-            return (OWNERS if all(line.startswith("metadata.managedFields") for line in found) else OBJECT), found
+            return (OWNERS if all("metadata.managedFields" in place_of(line) for line in found) else OBJECT), found
         found = [f"{'here' if text in here.warnings else 'upstream'}: {text}" for text in sorted({*here.warnings} ^ {*there.warnings})]
         return (WARNINGS if found else SAME), found
     ours, theirs = (causes(answer) if answer.code >= 300 else set() for answer in (here, there))
@@ -97,6 +109,6 @@ def judge(here: Answer, there: Answer, known: set[str]) -> tuple[str, list[str]]
 
 def explanation(patterns: dict[str, str], kind: str, found: list[str]) -> str | None:
     """The name of a pattern, if the patterns explain every difference. Owners of fields follow the fields."""
-    lines = [line for line in found if not line.startswith("metadata.managedFields")]
+    lines = [line for line in found if "metadata.managedFields" not in place_of(line)]
     names = [next((name for name, pattern in patterns.items() if re.search(pattern, f"{kind} {line}")), None) for line in lines]
     return names[0] if names and all(names) else None

@@ -1,7 +1,8 @@
 """Sends the same requests to Coracle and to upstream's kube-apiserver, and tallies where the answers differ.
 
 The requests are objects of the corpus with one field changed: dry-run creates, dry-run updates of stored objects, and
-sequences of server-side apply. The same seed gives the same requests. The exit status is 1 if a verdict or an object
+sequences of server-side apply. Each object is also read and written as protobuf, and `sparse` adds the requests that no
+corpus has. A null differs from a missing field. The same seed gives the same requests. The exit status is 1 if a verdict or an object
 differs. Both servers must be empty, without controllers or nodes, and with the same Service range. Objects that would
 make a server call somebody (webhooks, APIServices) are never stored.
 """
@@ -17,6 +18,8 @@ import time
 import urllib.parse
 from typing import TextIO
 
+import protobuf
+import sparse
 from answers import INTENDED, INTENDED_DIFFERENCES, LAX, OBJECT, OUTCOMES, OWNERS, SAME, STRICT, VERSION, VERSION_CHANGES, WARNINGS
 from answers import explanation, judge, place_of
 from changes import REMOVE, Change, Schemas, changed, changes_of, field_of
@@ -109,6 +112,8 @@ class Run:
             self.compare("unchanged", document, "as it is", answers)
             if any(answer.code >= 300 for answer in answers):
                 continue
+            if is_built_in:
+                self.test_protobuf(collection, document)
             changes = [*changes_of(document), *Schemas(self.schemas[prefix], chance).additions(document)]
             for step, change in self.untried("create", document, changes, 12, chance):
                 sent = changed(document, change)
@@ -116,6 +121,17 @@ class Run:
             if not NEVER_STORED.search(document["kind"]):
                 changes = [change for change in changes if change.path not in (("metadata",), ("metadata", "name"))]
                 self.test_stored(collection, document, changes, chance)
+
+    def test_protobuf(self, collection: str, document: Json) -> None:
+        """Reads the object as protobuf, and sends upstream's bytes to both servers."""
+        path = collection + "?dryRun=All"
+        answers = self.both("POST", path, document, "application/json", protobuf.MEDIA_TYPE)
+        self.compare("protobuf", document, "read", answers)
+        self.compare("protobuf", document, "written", self.both("POST", path, answers[1].body, protobuf.MEDIA_TYPE))
+
+    def test_sparse(self) -> None:
+        for kind, request in sparse.requests(f"sparse-{self.seed}"):
+            self.compare("sparse", {"kind": kind, "request": request}, " ".join(request[:2]), self.both(*request))
 
     def test_stored(self, collection: str, document: Json, changes: list[Change], chance: random.Random) -> None:
         path = f"{collection}/{document['metadata']['name']}"
@@ -147,7 +163,7 @@ class Run:
             print(f"\n{outcome}: {len(groups)} groups")
             for lines in groups[:shown]:
                 print(f"{len(lines):5}  {lines[0]}")
-        phases = ["unchanged", "create", "update", "apply"]
+        phases = ["unchanged", "create", "update", "apply", "protobuf", "sparse"]
         print(f"\n{f'Tally, seed {self.seed}':42}", *(f"{phase:>9}" for phase in [*phases, "all"]))
         rows = [(outcome, self.tally[outcome]) for outcome in OUTCOMES]
         for name, counts in [*rows, ("requests", sum(self.tally.values(), collections.Counter()))]:
@@ -185,6 +201,7 @@ def main() -> int:
     corpus = list(read_corpus(options.corpus_folder))
     run.both("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE}})
     run.both("POST", f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts", {"metadata": {"name": "default"}})
+    run.test_sparse()
     definitions = run.install_definitions(corpus)
     try:
         for (prefix, collection), documents in sorted(run.collections_of(corpus).items()):

@@ -49,6 +49,8 @@ SCRIPT: list[tuple] = [
     ("DELETE", f"{CORE}/configmaps?fieldSelector=metadata.name%3Dnew"),
     ("POST", f"{CORE}/secrets", named("v1", "Secret", "one", stringData={"a": "1"})),
     ("POST", f"{CORE}/serviceaccounts/default/token", {"spec": {"audiences": ["a"]}}),
+    ("POST", f"{CORE}/events", named("v1", "Event", "one", involvedObject={"namespace": "twin"})),
+    ("PATCH", "/apis/events.k8s.io/v1/namespaces/twin/events/one", {"metadata": {"labels": {"a": "b"}}}, MERGE),
     ("POST", f"{APPS}/deployments", named("apps/v1", "Deployment", "web", spec=TEMPLATE)),
     ("PUT", f"{APPS}/deployments/web/scale", named("autoscaling/v1", "Scale", "web", spec={"replicas": 2})),
     ("PATCH", f"{APPS}/deployments/web/scale", {"spec": {"replicas": 3}}, MERGE),
@@ -56,7 +58,7 @@ SCRIPT: list[tuple] = [
     *(("POST", f"{CORE}/pods", named("v1", "Pod", name, spec=POD)) for name in ("one", "two", "three", "four")),
     ("POST", f"{CORE}/pods/one/binding", named("v1", "Binding", "one", target=TARGET)),
     ("POST", f"{CORE}/bindings", named("v1", "Binding", "two", target=TARGET)),
-    ("PATCH", f"{CORE}/pods/one/status", {"status": {"message": "m"}}, MERGE),
+    ("PATCH", f"{CORE}/pods/one/status", {"status": {"conditions": [{"type": "Odd"}]}}, MERGE),
     ("PATCH", f"{CORE}/pods/one/ephemeralcontainers", {"spec": {"ephemeralContainers": [{"name": "e", "image": "a"}]}}, MERGE),
     ("PATCH", f"{CORE}/pods/one/resize", {}, MERGE),
     ("POST", f"{CORE}/pods/three/exec?command=ls&stdout=true"),
@@ -83,7 +85,7 @@ class Hook(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         name = review["request"].get("name")
-        reviews.append({"hook": self.path.split("?")[0], **review})
+        reviews.append({"hook": self.requestline.split("?")[0], **review})
         response = {"uid": review["request"]["uid"], "allowed": name != "denied", "auditAnnotations": {"seen": "yes"}}
         changes = {"patched": ("/data/a", "2"), "moved": ("/metadata/namespace", "default")}
         if name in changes and self.path.startswith("/mutating"):
@@ -115,7 +117,7 @@ def prepare(server: Server, url: str, authority: bytes) -> None:
     for kind in ("mutating", "validating"):
         hook = {
             "name": f"{kind}.hooks.example", "sideEffects": "None", "admissionReviewVersions": ["v1"],
-            "clientConfig": {"url": f"{url}/{kind}", "caBundle": base64.b64encode(authority).decode()},
+            "clientConfig": {"url": f"{url}//{kind}/./a%2F%2fb/../c d/", "caBundle": base64.b64encode(authority).decode()},
             "rules": [{"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}],
             "matchConditions": [{"name": "own", "expression": "request.userInfo.username == 'ann'"}],
         }

@@ -43,20 +43,21 @@ class Server:
             with tempfile.NamedTemporaryFile("w") as pair:
                 print(certificate, pem(user, "client-key"), sep="\n", file=pair, flush=True)
                 tls.load_cert_chain(pair.name)
-        self.headers = {"User-Agent": "differential", "Accept": "application/json"}
+        self.headers = {"User-Agent": "differential"}
         if "token" in user:
             self.headers["Authorization"] = "Bearer " + user["token"]
         address = urllib.parse.urlsplit(cluster["server"]).netloc
         self.connection = http.client.HTTPSConnection(address, context=tls, timeout=90)
         self.used = time.monotonic()
 
-    def send(self, method: str, path: str, body: Json = None, content_type: str = "application/json") -> Answer:
+    def send(self, method: str, path: str, body: Json = None, content_type: str = "application/json", accept: str = "application/json") -> Answer:
+        """The body of the answer is a tree, or bytes if it is protobuf. A watch gives its events as `items`."""
         if time.monotonic() - self.used > 10:
             self.connection.close()  # The server may have closed it.
         if body is not None and not isinstance(body, bytes):
-            body = json.dumps(body).encode()
+            body = json.dumps(body, separators=(",", ":")).encode()
         try:
-            self.connection.request(method, path, body, {**self.headers, "Content-Type": content_type})
+            self.connection.request(method, path, body, {**self.headers, "Content-Type": content_type, "Accept": accept})
             response = self.connection.getresponse()
             text = response.read()
         except (OSError, http.client.HTTPException) as error:
@@ -64,7 +65,12 @@ class Server:
             return Answer(599, {"message": f"no answer: {error!r}"}, [])
         self.used = time.monotonic()
         try:
-            parsed = json.loads(text)
+            if text.startswith(b"k8s\0"):
+                parsed = text
+            elif "watch=1" in path:
+                parsed = {"items": [json.loads(line) for line in text.splitlines()]}
+            else:
+                parsed = json.loads(text)
         except (ValueError, RecursionError):
             parsed = {"message": text.decode(errors="replace")}
         return Answer(response.status, parsed, sorted(response.headers.get_all("Warning") or []))

@@ -1,0 +1,88 @@
+"""Reads Kubernetes' protobuf as a Go client does, by upstream's types and without any code of Coracle.
+
+A pointer that is on the wire differs from one that is not, even if it holds a zero. Other fields have no such difference in Go,
+so their zeros are left out.
+"""
+
+import json
+import pathlib
+from collections.abc import Iterator
+from datetime import UTC, datetime
+
+from server import Json
+
+MEDIA_TYPE = "application/vnd.kubernetes.protobuf"
+SCHEMA = pathlib.Path(__file__).parents[3] / "api/schema"
+
+
+def rows(name: str) -> list[list[str]]:
+    return [line.split("\t") for line in (SCHEMA / name).read_text().splitlines()]
+
+
+def read_types() -> dict[str, dict[str, tuple[str, str]]]:
+    """For each struct: the name and the Go type of each field number."""
+    types, fields = {}, {}
+    for row in rows("go-types.tsv"):
+        if row[0] == "T":
+            fields = types[row[1]] = {}
+        elif row[0] == "F":
+            fields[row[2]] = row[1], row[3]
+    return types
+
+
+TYPES = read_types()
+ROOTS = {(f"{row[1]}/{row[2]}".removeprefix("-/"), row[3]): row[4] for row in rows("types.tsv") if row[0] == "R"}
+
+
+def parts(data: bytes) -> Iterator[tuple[int, Json]]:
+    """The field numbers of a message, each with a number or with bytes."""
+    at = 0
+
+    def varint() -> int:
+        nonlocal at
+        start = at
+        while data[at] & 128:
+            at += 1
+        at += 1
+        return sum((byte & 127) << 7 * index for index, byte in enumerate(data[start:at]))
+
+    while at < len(data):
+        number, wire_type = divmod(varint(), 8)
+        if wire_type == 0:
+            yield number, (varint() + 2**63) % 2**64 - 2**63
+        else:
+            length = varint() if wire_type == 2 else 8
+            at += length
+            yield number, data[at - length : at]
+
+
+def value_of(go_type: str, package: str, raw: Json) -> Json:
+    if not go_type.startswith("@"):
+        return raw.decode(errors="backslashreplace") if isinstance(raw, bytes) else raw
+    name = go_type[1:] if "." in go_type else f"{package}.{go_type[1:]}"
+    match name.rpartition(".")[2]:
+        case "Time" | "MicroTime":
+            return f"{datetime.fromtimestamp(dict(parts(raw))[1], UTC):%FT%TZ}" if raw else None
+        case "FieldsV1" | "RawExtension" | "JSON":
+            return json.loads(dict(parts(raw)).get(1) or "null")
+    return message(name, raw)
+
+
+def message(name: str, data: bytes) -> Json:
+    tree, package = {}, name.rpartition(".")[0]
+    for number, raw in parts(data):
+        field, go_type = TYPES.get(name, {}).get(str(number), (str(number), "bytes"))
+        if go_type.startswith("[]"):
+            tree.setdefault(field, []).append(value_of(go_type[2:], package, raw))
+        elif go_type.startswith("{}"):
+            entry = dict(parts(raw))
+            tree.setdefault(field, {})[entry[1].decode()] = value_of(go_type[2:], package, entry.get(2, b""))
+        elif (value := value_of(go_type.lstrip("*"), package, raw)) or go_type.startswith("*"):
+            tree |= value if field == "-" else {field: value}
+    return tree
+
+
+def decode(body: bytes) -> Json:
+    envelope = dict(parts(body[4:]))
+    kind = dict(parts(envelope[1]))
+    return message(ROOTS[kind[1].decode(), kind[2].decode()], envelope[2])
