@@ -32,7 +32,7 @@ need_build() {
     cargo build --quiet -p coracle -p e2e
 }
 
-# in_lab [--third PROGRAM] COMMAND…: runs the command beside a new cluster of two nodes, in namespaces of their own.
+# in_lab [--three-servers] [--third PROGRAM] COMMAND…: runs the command beside a new cluster of two nodes, in namespaces of their own.
 in_lab() {
     [ "$(id -u)" = 0 ] || die "the nodes run real containers and need root"
     need docker-registry docker-registry

@@ -1,6 +1,6 @@
 //! A server and an agent: the cluster for the conformance tests, and for the judges in `test/upstream`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
@@ -36,17 +36,22 @@ fn own_logs(host: &Host) -> anyhow::Result<()> {
     host.run(&format!("mount --bind {} /var/log", logs.display())).map(drop)
 }
 
+/// Adds two servers if `has_three`. Also returns the kubeconfig that reaches all servers.
+fn grown(server: &Host, has_three: bool) -> anyhow::Result<(Option<Trio>, PathBuf)> {
+    if !has_three {
+        return Ok((None, server.kubeconfig_at(&server.address)?));
+    }
+    let trio = Trio::join(&server.address, &server.token()?)?;
+    let kubeconfig = trio.balancer.kubeconfig(&server.kubeconfig())?;
+    Ok((Some(trio), kubeconfig))
+}
+
 /// Runs the tests of `test/conformance` for the arguments `[--three-servers] [FILTER…]`.
 pub fn conformance(words: &[String]) -> anyhow::Result<()> {
     let (has_three, filters) = trio::chosen(words);
     let hosts = start(if has_three { "--cluster-init " } else { "" })?;
-    let trio = has_three.then(|| Trio::join(&hosts[0].address, &hosts[0].token()?)).transpose()?;
-    explained(hosts, |hosts| {
-        let server = &hosts[0];
-        let kubeconfig = match &trio {
-            Some(trio) => trio.balancer.kubeconfig(&server.kubeconfig())?,
-            None => server.kubeconfig_at(&server.address)?,
-        };
+    let (trio, kubeconfig) = grown(&hosts[0], has_three)?;
+    explained(hosts, |_| {
         let failed = tokio::runtime::Runtime::new()?.block_on(async {
             let client =
                 if has_three { unpooled_client(&kubeconfig).await } else { conformance_client(&kubeconfig).await };
@@ -60,16 +65,20 @@ pub fn conformance(words: &[String]) -> anyhow::Result<()> {
 }
 
 /// Runs a command beside the cluster, with `KUBECONFIG`, and with `LAB`, the folder of the hosts' folders. With
-/// `--third PROGRAM` first, a third host runs that program with the same variables.
+/// `--third PROGRAM` first, a third host runs that program with the same variables. With `--three-servers` before
+/// that, `KUBECONFIG` leads to a balancer in front of three servers.
 pub fn lab(words: &[String]) -> anyhow::Result<()> {
+    let (has_three, words) = trio::chosen(words);
     let (third, command) = match words {
         [flag, program, command @ ..] if flag == "--third" => (Some(program), command),
         command => (None, command),
     };
-    let (program, arguments) = command.split_first().context("usage: e2e lab [--third PROGRAM] COMMAND…")?;
+    let (program, arguments) =
+        command.split_first().context("usage: e2e lab [--three-servers] [--third PROGRAM] COMMAND…")?;
     // The suite of Kubernetes 1.36 knows trust bundles and pod certificates only in this version.
-    let mut hosts = start("--runtime-config=certificates.k8s.io/v1beta1 ")?;
-    let environment = [("KUBECONFIG", hosts[0].kubeconfig_at(&hosts[0].address)?), ("LAB", host::work_dir())];
+    let mut hosts = start(if has_three { "--cluster-init " } else { "--runtime-config=certificates.k8s.io/v1beta1 " })?;
+    let (trio, kubeconfig) = grown(&hosts[0], has_three)?;
+    let environment = [("KUBECONFIG", kubeconfig), ("LAB", host::work_dir())];
     if let Some(program) = third {
         let host = Host::start("third", 3)?;
         own_logs(&host)?;
@@ -79,5 +88,5 @@ pub fn lab(words: &[String]) -> anyhow::Result<()> {
     }
     let status = Command::new(program).args(arguments).envs(environment).status().with_context(|| program.clone())?;
     ensure!(status.success(), "{program} ended with {status}");
-    Ok(())
+    trio.iter().try_for_each(|trio| trio.balancer.check_spread())
 }
