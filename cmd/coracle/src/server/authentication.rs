@@ -18,7 +18,7 @@ use auth::webhook::{Endpoint, TokenWebhook};
 use component_base::Shutdown;
 use component_base::clock::SystemClock;
 use component_base::task::supervise;
-use component_base::watcher::FolderWatcher;
+use component_base::watcher::PathWatcher;
 use pki::ClientVerifier;
 
 use crate::flags::authentication::{AuthenticationOptions, OidcOptions};
@@ -144,9 +144,8 @@ impl Authentication {
         }
         let Some((path, first)) = &self.file else { return std::future::pending().await };
         let mut seen = first.clone();
+        let watcher = PathWatcher::new([path])?;
         loop {
-            // Watch first, so that no change is missed.
-            let watcher = FolderWatcher::of_file(path)?;
             if self.reload(issuers, path, &mut seen).await {
                 watcher.changed().await?;
             } else {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use client::{Client, EventType, Recorder, raw};
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::PathWatcher;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{Api, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::discovery::{ApiCapabilities, ApiResource, Scope, pinned_kind};
@@ -58,12 +58,7 @@ pub async fn run(config: Config) -> io::Result<()> {
     let (mut attempts, mut pause) = (HashMap::<PathBuf, Attempt>::new(), RETRY_FIRST);
     loop {
         std::fs::create_dir_all(&config.folder)?;
-        let events = WatchFlags::CLOSE_WRITE
-            | WatchFlags::MOVE
-            | WatchFlags::CREATE
-            | WatchFlags::DELETE
-            | WatchFlags::DELETE_SELF;
-        let watcher = FolderWatcher::of(files::list(&config.folder).folders.iter().map(PathBuf::as_path), events)?;
+        let watcher = PathWatcher::new(files::list(&config.folder).folders)?;
         // Listed again, so that no file arrives unseen between the listing and the watch.
         let mut before = std::mem::take(&mut attempts);
         for file in files::list(&config.folder).files {
