@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use apimachinery::decode::{ContentType, decode};
+use apimachinery::decode::decode_yaml_file;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -102,7 +102,7 @@ impl Settings {
 fn document(path: &Path) -> Result<Value, SettingsError> {
     let failed = |why: String| SettingsError::File { path: path.to_owned(), why };
     let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-    decode(&bytes, ContentType::Yaml).map(|decoded| decoded.object).map_err(|error| failed(error.to_string()))
+    decode_yaml_file(&bytes).map(|decoded| decoded.object).map_err(|error| failed(error.to_string()))
 }
 
 fn typed<T: DeserializeOwned>(mut document: Value, kind: &str) -> Result<T, String> {

@@ -1,6 +1,6 @@
 //! `audit.k8s.io/v1` `Policy`: the first rule that matches a request says how much of it is recorded.
 
-use apimachinery::decode::{ContentType, decode};
+use apimachinery::decode::decode_yaml_file;
 use auth::Attributes;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -80,7 +80,7 @@ pub(crate) struct Choice {
 impl Policy {
     /// Reads YAML or JSON. An unknown field is an error: a misspelt condition would make its rule match more.
     pub fn read(bytes: &[u8]) -> Result<Self, PolicyError> {
-        let mut tree = decode(bytes, ContentType::Yaml).map_err(|error| PolicyError::Syntax(error.to_string()))?.object;
+        let mut tree = decode_yaml_file(bytes).map_err(|error| PolicyError::Syntax(error.to_string()))?.object;
         drop_nulls(&mut tree);
         let policy: Self = serde_json::from_value(tree).map_err(|error| PolicyError::Syntax(error.to_string()))?;
         if (policy.api_version.as_str(), policy.kind.as_str()) != ("audit.k8s.io/v1", "Policy") {

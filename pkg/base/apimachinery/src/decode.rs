@@ -145,11 +145,25 @@ fn yaml_error(error: &str, text: &str) -> String {
     if line == 0 { fault.to_owned() } else { format!("line {line}: {fault}") }
 }
 
+/// The first document of a file that a person wrote, such as a policy.
+pub fn decode_yaml_file(bytes: &[u8]) -> ApiResult<Decoded> {
+    check_spaces(&crate::text::read(bytes).unwrap_or_default())?;
+    decode(bytes, ContentType::Yaml)
+}
+
+fn check_spaces(text: &str) -> ApiResult<()> {
+    crate::text::check_spaces(text).map_err(|error| ApiError::bad_request(error.to_string()))
+}
+
 /// Every document of a stream such as a manifest file, without empty ones.
 pub fn decode_yaml_documents(text: &str) -> ApiResult<Vec<Value>> {
     YAML_NOTES.take();
-    let documents: Vec<YamlDocument> = serde_saphyr::from_multiple_with_options(text, yaml_options())
-        .map_err(|e| ApiError::bad_request(format!("error converting YAML to JSON: yaml: {}", e.without_snippet())))?;
+    let documents: Vec<YamlDocument> =
+        serde_saphyr::from_multiple_with_options(text, yaml_options()).or_else(|error| {
+            // Only after a failure, because the long descriptions in manifests may have such characters anywhere.
+            check_spaces(text)?;
+            Err(ApiError::bad_request(format!("error converting YAML to JSON: yaml: {}", error.without_snippet())))
+        })?;
     Ok(documents.into_iter().map(|d| d.0).filter(|v| !v.is_null()).collect())
 }
 

@@ -1,9 +1,11 @@
 //! Decodes texts as saved by editors and shells: UTF-8, or UTF-16 with a byte-order mark. YAML allows both.
 
+mod invisible;
 mod scalars;
 
 use std::borrow::Cow;
 
+pub use invisible::{InvisibleCharacter, check_spaces};
 pub use scalars::yaml_as_text;
 
 /// The bytes are not valid text; contains the first invalid line.
@@ -56,6 +58,8 @@ pub enum SettingsError {
     TooLarge,
     #[error(transparent)]
     NotText(#[from] NotText),
+    #[error(transparent)]
+    Invisible(#[from] InvisibleCharacter),
     #[error("{0}")]
     Yaml(String),
 }
@@ -69,7 +73,9 @@ pub fn read_settings(file: impl std::io::Read) -> Result<String, SettingsError> 
     if bytes.len() as u64 > SETTINGS_BYTES_MAX {
         return Err(SettingsError::TooLarge);
     }
-    Ok(read(&bytes)?.into_owned())
+    let text = read(&bytes)?;
+    check_spaces(&text)?;
+    Ok(text.into_owned())
 }
 
 /// The settings in a file of YAML or JSON; the defaults if it is empty.
@@ -112,5 +118,11 @@ mod tests {
         cut.pop();
         assert_eq!(why(&cut), "line 3: the text is not UTF-16");
         assert_eq!(why(&[0xfe, 0xff, 0xd8, 0x00, 0x00, 0x61]), "line 1: the text is not UTF-16");
+    }
+
+    #[test]
+    fn a_no_break_space_is_named() {
+        let error = read_settings("node-name:\u{a0}one\ntls-san: [a]\n".as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with("line 1, column 11: a no-break space (U+00A0)"), "{error}");
     }
 }

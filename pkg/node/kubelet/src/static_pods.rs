@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use apimachinery::decode::{self, ContentType};
 use apimachinery::tree::typed;
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::PathWatcher;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
@@ -18,7 +18,7 @@ use crate::kubelet::{Kubelet, Source};
 /// Reads the folder now and after every change.
 pub async fn run(kubelet: Arc<Kubelet>, folder: PathBuf) {
     let mut known: HashMap<String, Arc<Pod>> = HashMap::new();
-    let watcher = watch(&folder);
+    let watcher = std::fs::create_dir_all(&folder).and_then(|()| PathWatcher::new([&folder]));
     if let Err(error) = &watcher {
         tracing::error!(folder = %folder.display(), %error, "cannot watch the folder of static pods; ignoring later changes");
     }
@@ -39,12 +39,6 @@ pub async fn run(kubelet: Arc<Kubelet>, folder: PathBuf) {
             return;
         }
     }
-}
-
-fn watch(folder: &Path) -> std::io::Result<FolderWatcher> {
-    std::fs::create_dir_all(folder)?;
-    let events = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::MOVED_FROM | WatchFlags::DELETE;
-    FolderWatcher::new(folder, events)
 }
 
 /// The pods by uid. The uid is derived from the content, so a changed manifest is a new pod.
@@ -78,8 +72,8 @@ enum ManifestError {
 }
 
 fn parse(text: &[u8], path: &Path, node: &str) -> Result<Pod, ManifestError> {
-    let kind = if path.extension().is_some_and(|e| e == "json") { ContentType::Json } else { ContentType::Yaml };
-    let decoded = decode::decode(text, kind)?;
+    let is_json = path.extension().is_some_and(|e| e == "json");
+    let decoded = if is_json { decode::decode(text, ContentType::Json) } else { decode::decode_yaml_file(text) }?;
     let mut pod: Pod = typed(&decoded.object)?;
     let name = pod.metadata.name.clone().filter(|n| !n.is_empty()).ok_or(ManifestError::Missing("metadata.name"))?;
     let hash: String = Sha256::digest(text).iter().take(16).map(|byte| format!("{byte:02x}")).collect();

@@ -1,7 +1,7 @@
 //! The configuration file: `AuthenticationConfiguration` of `apiserver.config.k8s.io`. All its versions have the same
 //! fields.
 
-use apimachinery::decode::{ContentType, decode};
+use apimachinery::decode::decode_yaml_file;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{text, yaml_keys};
 use serde::Deserialize;
@@ -112,7 +112,7 @@ impl Configuration {
         if bytes.is_empty() {
             return Err(ConfigurationError::Empty);
         }
-        let decoded = decode(bytes, ContentType::Yaml).map_err(|error| {
+        let decoded = decode_yaml_file(bytes).map_err(|error| {
             let message = error.message();
             ConfigurationError::Decoding(
                 message.strip_prefix("error converting YAML to JSON: ").unwrap_or(message).to_owned(),

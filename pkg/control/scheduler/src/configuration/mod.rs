@@ -15,7 +15,7 @@ mod tls;
 
 use std::time::Duration;
 
-use apimachinery::decode::{ContentType, decode};
+use apimachinery::decode::decode_yaml_file;
 use apimachinery::field::{Error, Path};
 pub use arguments::Arguments;
 pub use connection::{ClientConnection, LeaderElection, RateLimit};
@@ -98,7 +98,7 @@ impl Configuration {
     ///
     /// Reports every fault.
     pub fn read(bytes: &[u8]) -> Result<Self, Invalid> {
-        let decoded = decode(bytes, ContentType::Yaml).map_err(|error| Invalid(vec![error.message().to_owned()]))?;
+        let decoded = decode_yaml_file(bytes).map_err(|error| Invalid(vec![error.message().to_owned()]))?;
         if !decoded.object.is_object() {
             return Err(Invalid(vec![format!("not a {KIND}")]));
         }
