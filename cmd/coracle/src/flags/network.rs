@@ -118,10 +118,16 @@ fn check_ranges(pods: &IpNet, services: &IpNet) -> Result<(), String> {
     Ok(())
 }
 
+/// Accepts the forms of kube-apiserver: `FIRST-LAST`, `FIRST+OFFSET` and a single port. No Service can have port 0.
 fn parse_port_range(text: &str) -> Result<(u16, u16), String> {
-    let parsed = text.split_once('-').and_then(|(low, high)| Some((low.parse().ok()?, high.parse().ok()?)));
+    let port = |text: &str| text.trim().parse::<u16>().ok();
+    let (first, second) = text.split_once(['-', '+']).unwrap_or((text, text));
+    let parsed = port(first).zip(port(second)).and_then(|(low, second)| {
+        let high = if text.contains('+') { low.checked_add(second)? } else { second };
+        Some((low.max(1), high))
+    });
     match parsed {
-        Some((low, high)) if 0 < low && low <= high => Ok((low, high)),
+        Some((low, high)) if low <= high => Ok((low, high)),
         _ => Err("not a range of ports such as 30000-32767".to_owned()),
     }
 }
@@ -183,5 +189,15 @@ mod tests {
         let arguments = ["coracle", "server", "--cluster-cidr=10.42.0.0/16,10.44.0.0/16"];
         let error = Cli::try_parse_from(arguments).expect_err("refused").to_string();
         assert!(error.contains("--cluster-cidr") && error.contains("both are IPv4"), "{error}");
+    }
+
+    #[test]
+    fn port_ranges_have_the_forms_of_kubernetes() {
+        for (text, range) in [("0-32767", (1, 32767)), ("30000+100", (30000, 30100)), (" 8080 ", (8080, 8080))] {
+            assert_eq!(parse_port_range(text), Ok(range));
+        }
+        for text in ["0", "0-0", "2-1", "65535+1", "1-65536", "-1", ""] {
+            assert!(parse_port_range(text).is_err(), "{text}");
+        }
     }
 }
