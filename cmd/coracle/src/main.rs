@@ -2,6 +2,9 @@
 //!
 //! Start reading at [`server`]. [`flags`] has every flag, [`commands`] every command except `server` and `agent`.
 
+#[macro_use]
+mod output;
+
 mod agent;
 mod commands;
 mod flags;
@@ -28,7 +31,7 @@ fn main() -> ExitCode {
     if cni::is_invoked() {
         return cni::main();
     }
-    match run() {
+    match run().and_then(|()| output::check()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<Unavailable>() => {
             eprintln!("{error}");
@@ -80,7 +83,9 @@ fn run() -> anyhow::Result<()> {
         Command::CheckConfig(options) => check_config::run(&options),
         Command::Settings(options) => settings::run(options),
         Command::Completion { shell } => {
-            clap_complete::generate(shell, &mut Cli::command(), "coracle", &mut std::io::stdout());
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "coracle", &mut script);
+            print!("{}", String::from_utf8(script)?);
             Ok(())
         }
         Command::Flags { k3s } => {

@@ -1,7 +1,5 @@
 //! `coracle availability`: what the loss of each node would do.
 
-use std::io::Write as _;
-
 use anyhow::{Context as _, bail, ensure};
 use auth::bootstrap::joining::SERVERS_PATH;
 use availability::{Focus, Server, Settings};
@@ -57,11 +55,7 @@ pub async fn run(options: &AvailabilityOptions) -> anyhow::Result<()> {
         Form::Table => report.to_string(),
         Form::Json => serde_json::to_string_pretty(&report)? + "\n",
     };
-    match std::io::stdout().write_all(text.as_bytes()) {
-        // A reader such as `head` has seen enough.
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
-        written => written?,
-    }
+    print!("{text}");
     ensure!(report.passes(options.within), Unavailable);
     Ok(())
 }

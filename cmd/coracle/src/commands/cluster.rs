@@ -1,7 +1,7 @@
 //! `coracle cluster`: the machines of a `cluster.yaml`.
 
 use std::ffi::OsString;
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -32,8 +32,7 @@ const PROGRAM: Program = Program {
 
 pub async fn run(ClusterArguments { file: path, timeout, command }: ClusterArguments) -> anyhow::Result<()> {
     let is_confirmed = matches!(command, ClusterCommand::Apply { yes: true, .. } | ClusterCommand::Reset { yes: true });
-    let (say, confirm) =
-        (|line: &str| _ = writeln!(std::io::stdout(), "{line}"), |question: &str| is_confirmed || ask(question));
+    let (say, confirm) = (|line: &str| println!("{line}"), |question: &str| is_confirmed || ask(question));
     if matches!(command, ClusterCommand::Init) {
         return init(&path);
     }

@@ -1,7 +1,6 @@
 //! `coracle settings`: prints the values that the server or agent of this machine uses.
 
 use std::fmt::Write as _;
-use std::io::Write as _;
 
 use anyhow::{Context as _, bail};
 use serde_json::json;
@@ -17,14 +16,14 @@ pub fn run(SettingsOptions { get, show_secrets, command }: SettingsOptions) -> a
         false => vec![Invocation::here(command)?],
     };
     let candidates = evaluate(&invocations, &files::local)?;
-    let mut output = std::io::stdout();
     if let Some(key) = get {
         let values =
             agreed(&candidates, &key)?.with_context(|| format!("{} has no flag --{key}", invocations[0].source))?;
-        return Ok(values.iter().try_for_each(|value| writeln!(output, "{value}"))?);
+        values.iter().for_each(|value| println!("{value}"));
+        return Ok(());
     }
     for (invocation, effective) in invocations.iter().zip(&candidates) {
-        write!(output, "--- # {}\n{}", invocation.source, as_yaml(effective, show_secrets))?;
+        print!("--- # {}\n{}", invocation.source, as_yaml(effective, show_secrets));
     }
     let problems: Vec<String> = candidates.into_iter().flat_map(|effective| effective.problems).collect();
     if !problems.is_empty() {

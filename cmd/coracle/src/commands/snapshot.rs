@@ -44,7 +44,8 @@ pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
             let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
             let export = export::export(&archive.state, keys, namespace.as_deref())?;
             export.notes.iter().for_each(|note| eprintln!("note: {note}"));
-            Ok(std::io::Write::write_all(&mut std::io::stdout(), export.yaml.as_bytes())?)
+            print!("{}", export.yaml);
+            Ok(())
         }
         SnapshotCommand::Drill(options) => drill::run(options, &snapshots.folder()).await,
         SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,

@@ -5,6 +5,7 @@
 mod backups;
 mod encryption;
 mod issuers;
+mod output;
 mod programs;
 mod ready;
 mod released;

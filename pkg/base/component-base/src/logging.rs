@@ -25,6 +25,8 @@ pub fn init(level: &str) -> Result<(), LoggingError> {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(false)
+        // The report of a closed pipe would go to the same pipe, and panic.
+        .log_internal_errors(false)
         .try_init()
         .map_err(|_| LoggingError::Started)
 }

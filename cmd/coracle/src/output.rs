@@ -1,0 +1,46 @@
+//! Output that never panics. These macros replace the standard ones in the whole crate.
+//!
+//! A reader such as `head` may leave early. The command then finishes in silence with its usual exit code: SIGPIPE could
+//! end a restore or an upgrade halfway.
+
+use std::fmt;
+use std::io::{self, Write as _};
+use std::sync::OnceLock;
+
+macro_rules! print {
+    ($($text:tt)*) => { $crate::output::to_stdout(format_args!($($text)*)) };
+}
+
+macro_rules! println {
+    () => { print!("\n") };
+    ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
+}
+
+macro_rules! eprint {
+    ($($text:tt)*) => { $crate::output::to_stderr(format_args!($($text)*)) };
+}
+
+macro_rules! eprintln {
+    ($($text:tt)*) => { eprint!("{}\n", format_args!($($text)*)) };
+}
+
+static FIRST_ERROR: OnceLock<io::Error> = OnceLock::new();
+
+pub fn to_stdout(text: fmt::Arguments<'_>) {
+    let mut stdout = io::stdout().lock();
+    if let Err(error) = stdout.write_fmt(text).and_then(|()| stdout.flush())
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        FIRST_ERROR.get_or_init(|| error);
+    }
+}
+
+pub fn to_stderr(text: fmt::Arguments<'_>) {
+    // No place is left to report a failure.
+    let _ = io::stderr().write_fmt(text);
+}
+
+/// Fails if output was lost that a reader wanted, as on a full disk.
+pub fn check() -> anyhow::Result<()> {
+    FIRST_ERROR.get().map_or(Ok(()), |error| anyhow::bail!("cannot write the output: {error}"))
+}
