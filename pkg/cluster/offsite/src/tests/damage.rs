@@ -131,3 +131,15 @@ async fn foreign_objects_are_left_alone() {
     assert!(found.is_ok() && findings.problems.is_empty() && findings.notes.is_empty());
     assert_eq!((world.problems().await.as_str(), world.names().await.len()), ("", 1));
 }
+
+#[tokio::test]
+async fn a_wrong_size_in_a_listing_is_no_damage() {
+    let world = World::new().await;
+    world.upload("x").await;
+    let survey = world.bucket().survey().await.unwrap();
+    let snapshot = survey.snapshots_of(world.cluster())[0];
+    let listed = crate::objects::Object { size: 1, ..snapshot.data.clone().unwrap() };
+    for _ in 0..2 {
+        world.bucket().verify(&listed, snapshot.checksum.as_ref().unwrap(), false).await.unwrap();
+    }
+}
