@@ -4,12 +4,18 @@
 //!
 //! Each pod has a file `<uid>.json` and a folder `<uid>` with its ConfigMaps, Secrets, tokens and Service variables.
 //! Only root can read them.
+//!
+//! A write does not wait for the disk. [`Checkpoint::keep_flushed`] follows it at once, and a container starts only after
+//! [`Checkpoint::flush`].
+
+mod unsynced;
 
 use std::collections::HashSet;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -18,6 +24,7 @@ use serde::de::DeserializeOwned;
 
 use crate::pod::{PodExt as _, is_safe_name};
 use crate::warn_once;
+use unsynced::UnsyncedPaths;
 
 /// How long a pod with stored copies of its objects waits for the server after its start.
 pub const PATIENCE_WITH_KEPT: Duration = Duration::from_secs(3);
@@ -26,12 +33,15 @@ pub const PATIENCE_WITH_KEPT: Duration = Duration::from_secs(3);
 pub struct Checkpoint {
     folder: PathBuf,
     keeps_secrets: bool,
+    unsynced: Arc<UnsyncedPaths>,
 }
 
 impl Checkpoint {
     pub fn open(folder: PathBuf) -> std::io::Result<Self> {
         make_private(&folder)?;
-        Ok(Self { folder, keeps_secrets: true })
+        let unsynced = Arc::<UnsyncedPaths>::default();
+        unsynced.add(&folder);
+        Ok(Self { folder, keeps_secrets: true, unsynced })
     }
 
     /// Stores no Secrets and tokens, and removes those of earlier runs.
@@ -73,20 +83,32 @@ impl Checkpoint {
                 ..Default::default()
             };
         }
-        let written = write_changed(&self.path(pod.uid()), &kept);
+        let written = write_unsynced(&self.path(pod.uid()), &kept, &self.unsynced);
         written.inspect_err(|error| warn_once!((), error, pod = pod.describe(), "cannot checkpoint pod")).is_ok()
     }
 
-    /// Makes the saved copy of the pod outlive a power cut.
-    pub async fn flush(&self, uid: &str) -> std::io::Result<()> {
-        tokio::fs::File::open(self.path(uid)).await?.sync_all().await?;
-        tokio::fs::File::open(&self.folder).await?.sync_all().await
+    /// Makes everything that was saved or removed so far outlive a power cut.
+    pub async fn flush(&self) -> std::io::Result<()> {
+        let flushed = self.unsynced.clone().sync().await;
+        flushed.inspect_err(|error| warn_once!((), error, "cannot flush the checkpoints of pods to the disk"))
+    }
+
+    /// Flushes after every change, until dropped.
+    pub async fn keep_flushed(&self) {
+        loop {
+            self.unsynced.added.notified().await;
+            // A failure is logged, and the next change tries again.
+            let _ = self.flush().await;
+        }
     }
 
     pub fn remove(&self, uid: &str) {
         if is_safe_name(uid) {
-            let _ = fs::remove_file(self.path(uid));
+            let was_saved = fs::remove_file(self.path(uid)).is_ok();
             let _ = fs::remove_dir_all(self.folder.join(uid));
+            if was_saved {
+                self.unsynced.add(&self.path(uid));
+            }
         }
     }
 
@@ -106,7 +128,11 @@ impl Checkpoint {
 
     /// The stored objects of the pod with this uid.
     pub fn of(&self, uid: &str) -> Option<Given> {
-        is_safe_name(uid).then(|| Given { folder: self.folder.join(uid), keeps_secrets: self.keeps_secrets })
+        is_safe_name(uid).then(|| Given {
+            folder: self.folder.join(uid),
+            keeps_secrets: self.keeps_secrets,
+            unsynced: self.unsynced.clone(),
+        })
     }
 }
 
@@ -115,6 +141,7 @@ impl Checkpoint {
 pub struct Given {
     folder: PathBuf,
     keeps_secrets: bool,
+    unsynced: Arc<UnsyncedPaths>,
 }
 
 impl Given {
@@ -123,7 +150,11 @@ impl Given {
         if !is_safe_name(name) || (!self.keeps_secrets && is_secret(name)) {
             return;
         }
-        let kept = make_private(&self.folder).and_then(|()| write_changed(&self.path(name), value));
+        let is_first = !self.folder.exists();
+        let kept = make_private(&self.folder).and_then(|()| write_unsynced(&self.path(name), value, &self.unsynced));
+        if is_first {
+            self.unsynced.add(&self.folder);
+        }
         if let Err(error) = kept {
             warn_once!((), error, name, "cannot checkpoint an object of a pod");
         }
@@ -134,6 +165,10 @@ impl Given {
     }
 
     fn path(&self, name: &str) -> PathBuf {
+        // A file's name has at most 255 bytes, and an object's name alone may have 253.
+        if name.len() > 250 {
+            return self.folder.join(format!("{name:.40}-{}.json", pki::fingerprint(name.as_bytes())));
+        }
         self.folder.join(format!("{name}.json"))
     }
 }
@@ -148,17 +183,28 @@ fn make_private(folder: &Path) -> std::io::Result<()> {
     fs::set_permissions(folder, fs::Permissions::from_mode(0o700))
 }
 
-/// Replaces the file atomically, unless it already has this content.
-pub fn write_changed<T: Serialize>(path: &Path, value: &T) -> std::io::Result<()> {
+/// The value as JSON, unless the file already has this content.
+fn changed_text<T: Serialize>(path: &Path, value: &T) -> std::io::Result<Option<Vec<u8>>> {
     let text = serde_json::to_vec(value)?;
-    if fs::read(path).is_ok_and(|before| before == text) {
-        return Ok(());
-    }
+    Ok(Some(text).filter(|text| !fs::read(path).is_ok_and(|before| before == *text)))
+}
+
+/// Replaces the file atomically and waits for the disk, unless it already has this content.
+pub fn write_changed<T: Serialize>(path: &Path, value: &T) -> std::io::Result<()> {
+    let Some(text) = changed_text(path, value)? else { return Ok(()) };
+    pki::write_private(path, &text).map_err(std::io::Error::other)
+}
+
+/// The same, but leaves the wait for the disk to the next batch.
+fn write_unsynced<T: Serialize>(path: &Path, value: &T, unsynced: &UnsyncedPaths) -> std::io::Result<()> {
+    let Some(text) = changed_text(path, value)? else { return Ok(()) };
     let fresh = path.with_extension("tmp");
     // A leftover of an earlier attempt may have other permissions.
     let _ = fs::remove_file(&fresh);
     fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?.write_all(&text)?;
-    fs::rename(&fresh, path)
+    fs::rename(&fresh, path)?;
+    unsynced.add(path);
+    Ok(())
 }
 
 /// `None` if the file is missing or unreadable; the latter is logged.
@@ -253,5 +299,38 @@ mod tests {
         assert_eq!(kept(&after), [false, false, true]);
         names.iter().for_each(|name| after.keep(name, &"text"));
         assert_eq!(kept(&after), [false, false, true]);
+    }
+
+    #[tokio::test]
+    async fn every_change_is_flushed_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let checkpoint = Checkpoint::open(folder.path().into()).unwrap();
+        let save = || {
+            checkpoint.save(&pod("Running"));
+            checkpoint.of("u").unwrap().keep("services", &1);
+        };
+        let steps: [(&dyn Fn(), &[&str]); 4] = [
+            (&save, &["", "u", "u/services.json", "u.json"]),
+            (&save, &[]),
+            (&|| checkpoint.remove("u"), &["", "u.json"]),
+            (&|| checkpoint.remove("u"), &[]),
+        ];
+        for (step, expected) in steps {
+            checkpoint.flush().await.unwrap();
+            step();
+            assert_eq!(
+                checkpoint.unsynced.paths(),
+                Vec::from_iter(expected.iter().map(|path| folder.path().join(path)))
+            );
+        }
+    }
+
+    #[test]
+    fn objects_with_the_longest_names_are_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let given = Checkpoint::open(folder.path().into()).unwrap().of("u").unwrap();
+        let name = |number: u8| format!("secret-{number:0>253}");
+        (1..3).for_each(|number| given.keep(&name(number), &number));
+        assert_eq!([given.recall(&name(1)), given.recall(&name(2))], [Some(1), Some(2)]);
     }
 }

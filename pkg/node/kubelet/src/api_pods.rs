@@ -44,6 +44,13 @@ pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
     }
 }
 
+/// Brings changes of the saved pods to the disk, until dropped.
+pub async fn flush_checkpoints(kubelet: Arc<Kubelet>) {
+    if let Some(checkpoint) = &kubelet.checkpoint {
+        checkpoint.keep_flushed().await;
+    }
+}
+
 /// Runs the saved pods, except those that may have a successor on another node.
 async fn run_saved(kubelet: &Kubelet, checkpoint: &Checkpoint) {
     let needs_server = |pod: &Pod| {

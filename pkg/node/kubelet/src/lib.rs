@@ -99,6 +99,8 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
 }
 
 async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error> {
+    // As in upstream's kubelet. With a stricter mask, users in containers could not read /etc/hosts or their volumes.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let (remote, systemd) = connect(&config, shutdown).await?;
     config.systemd_cgroups = systemd;
     config.containerd = Some(remote.containerd());
@@ -317,6 +319,7 @@ fn start_sources(kubelet: &Arc<kubelet::Kubelet>) {
     }
     let mirrored = pods.clone();
     start_loop("kubelet-mirror-pods", kubelet, move |kubelet| mirror::run(kubelet, mirrored.clone()));
+    start_loop("kubelet-checkpoints", kubelet, api_pods::flush_checkpoints);
     let followed = pods.clone();
     start_loop("kubelet-pods", kubelet, move |kubelet| api_pods::run(kubelet, followed.clone()));
     let kubelet = kubelet.clone();

@@ -95,7 +95,7 @@ impl Permits {
         // After a power cut, the saved pod must wait for a server.
         if let Some(checkpoint) = &kubelet.checkpoint {
             checkpoint.save(pod).then_some(()).ok_or_else(|| std::io::Error::other("the pod's checkpoint"))?;
-            checkpoint.flush(pod.uid()).await?;
+            checkpoint.flush().await?;
         }
         self.save_guard_settings(&kubelet.config.node_name)?;
         self.is_needed.cancel();

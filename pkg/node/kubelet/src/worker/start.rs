@@ -98,6 +98,7 @@ impl Session<'_> {
         let image = self.image(container).await?;
         let config = self.configure(container, &image).await?;
         let restart_count = config.metadata.as_ref().map_or(0, |m| m.attempt);
+        self.flush_checkpoint().await;
         let id = self.create(container, config).await?;
         // Only now: an attempt that fails earlier, as on a full disk, is no crash.
         if self.status.find(&container.name).is_some_and(|last| last.state == State::Exited) {
@@ -113,6 +114,14 @@ impl Session<'_> {
         crate::logs::link_legacy(self.pod, &container.name, &id, restart_count);
         self.post_start(container, &id).await?;
         Ok(id)
+    }
+
+    /// A pod that has started must return after a power cut. A failing or stalled disk does not keep it from starting.
+    async fn flush_checkpoint(&self) {
+        const LIMIT: Duration = Duration::from_secs(10);
+        if let Some(checkpoint) = &self.kubelet.checkpoint {
+            let _ = tokio::time::timeout(LIMIT, checkpoint.flush()).await;
+        }
     }
 
     /// Starts a created container, also if the pod is deleted meanwhile: containerd reports a cancelled start as a
