@@ -175,12 +175,19 @@ async fn write_one(client: &Client, reporter: &Reporter, correlator: &mut Correl
             _ => return,
         }
     }
-    let name =
-        format!("{}.{:x}", occurrence.regarding.name.as_deref().unwrap_or("unknown"), occurrence.at.as_nanosecond());
+    let name = event_name(occurrence.regarding.name.as_deref().unwrap_or("unknown"), occurrence.at);
     let body = body(reporter, &occurrence, &namespace, &name);
     if create(client, &collection(reporter.shape, &namespace), &body).await {
         correlator.written(*key, name);
     }
+}
+
+/// The object's name and the time. A long name is shortened, because the result must be a valid name too.
+fn event_name(object: &str, at: Timestamp) -> String {
+    const NAME_BYTES_MAX: usize = 253;
+    let suffix = format!(".{:x}", at.as_nanosecond());
+    let start = &object[..object.floor_char_boundary(NAME_BYTES_MAX - suffix.len())];
+    format!("{}{suffix}", start.trim_end_matches(['-', '.']))
 }
 
 fn collection(shape: Shape, namespace: &str) -> String {
@@ -321,5 +328,13 @@ mod tests {
         let mut text = format!("x{}", "ä".repeat(600));
         cut(&mut text, NOTE_BYTES_MAX);
         assert_eq!(text.len(), 1023);
+    }
+
+    #[test]
+    fn objects_with_long_names_get_events() {
+        for object in ["a".repeat(253), "a-".repeat(126) + "a", "a.".repeat(126) + "a"] {
+            let name = event_name(&object, "2026-01-02T03:04:05Z".parse().unwrap());
+            assert!(apimachinery::validation::is_dns1123_subdomain(&name).is_empty(), "{name}");
+        }
     }
 }

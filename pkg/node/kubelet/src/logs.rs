@@ -37,11 +37,17 @@ pub fn labelled_log_directory(labels: &BTreeMap<String, String>) -> Option<PathB
 
 /// Removes the logs of a deleted pod.
 pub fn remove_logs(folder: &Path) -> std::io::Result<()> {
-    gone_is_fine(std::fs::remove_dir_all(folder))
+    match fs::remove_dir_all(folder) {
+        // The pod's name is too long for a directory, so it has none.
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidFilename => Ok(()),
+        outcome => gone_is_fine(outcome),
+    }
 }
 
 fn legacy_path(pod: &Pod, container: &str, id: &str) -> PathBuf {
-    Path::new(LEGACY).join(format!("{}_{}_{container}-{id}.log", pod.name(), pod.namespace()))
+    let name = format!("{}_{}_{container}-{id}", pod.name(), pod.namespace());
+    // Upstream cuts the name in the same way, to the 255 bytes that file systems allow.
+    Path::new(LEGACY).join(format!("{name:.251}.log"))
 }
 
 pub fn link_legacy(pod: &Pod, container: &str, id: &str, attempt: u32) {

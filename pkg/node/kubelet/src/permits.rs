@@ -9,7 +9,6 @@ use failover::permit::{self, Means, Refusal};
 use futures::future::BoxFuture;
 use guard::{Answer, Folder, Request, Status, Supervisor};
 use k8s_openapi::api::core::v1::Pod;
-use kubelet_base::objects::ObjectError;
 use kubelet_base::pod::PodExt as _;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -51,8 +50,6 @@ pub(crate) enum Error {
     Failed(String),
     #[error("saving it: {0}")]
     Files(#[from] std::io::Error),
-    #[error(transparent)]
-    Volume(#[from] ObjectError),
     #[error("the node has no valid permit")]
     NoPermit,
     #[error("the pod is deleted")]

@@ -168,7 +168,7 @@ impl Worker {
                 Some(Ok(Next::Stop)) => break,
                 Some(Ok(Next::Wait)) => self.failures = 0,
                 Some(Err(error)) => {
-                    warn_once!(desired.pod.uid(), error, pod = desired.pod.describe(), "cannot sync pod, retrying");
+                    self.warn(&desired.pod, &error, "sync pod");
                     self.wake_in((RETRY * 2u32.saturating_pow(self.failures)).min(RETRY_MAX));
                     self.failures = self.failures.saturating_add(1).min(8);
                 }
@@ -183,6 +183,12 @@ impl Worker {
         self.kubelet.cpu_manager.wake();
         self.wait_for_deletion().await;
         self.clean_up(interrupted).await;
+    }
+
+    /// Reports an error that holds the pod back: in the log, and to the pod's owner.
+    fn warn(&self, pod: &Pod, error: &SyncError, action: &str) {
+        warn_once!(pod.uid(), error, pod = pod.describe(), "cannot {action}, retrying");
+        error.record(&self.kubelet.events, pod);
     }
 
     fn must_stop(&self, desired: &Desired) -> bool {

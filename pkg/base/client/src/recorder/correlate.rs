@@ -1,7 +1,8 @@
 //! Decides whether an occurrence is new, repeats an existing Event, or exceeds the limit.
 //!
 //! The limits are upstream's: after 10 different messages with the same reason about one object within 10 minutes, they
-//! are combined; an object can have 25 Events at once, then one every 5 minutes.
+//! are combined; an object can have 25 Events at once, then one every 5 minutes. Each reason of a warning has such a limit
+//! of its own, so that other Events never hide a new problem.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -63,18 +64,17 @@ struct Bucket {
 pub(super) struct Correlator {
     written: HashMap<Key, Written>,
     similar: HashMap<Topic, Similar>,
-    buckets: HashMap<[String; 5], Bucket>,
+    buckets: HashMap<Topic, Bucket>,
 }
 
 impl Correlator {
     /// Decides about an occurrence, and changes the message of combined ones.
     pub(super) fn judge(&mut self, occurrence: &mut Occurrence) -> Verdict {
         let at = occurrence.at;
-        let object = object(occurrence);
-        if !self.spend(&object, at) {
+        let topic = Topic { object: object(occurrence), kind: occurrence.kind, reason: occurrence.reason.clone() };
+        if !self.spend(topic.clone(), at) {
             return Verdict::TooMany;
         }
-        let topic = Topic { object, kind: occurrence.kind, reason: occurrence.reason.clone() };
         bound(&mut self.similar, |similar| similar.last);
         let similar =
             self.similar.entry(topic.clone()).or_insert_with(|| Similar { messages: HashSet::new(), last: at });
@@ -105,9 +105,12 @@ impl Correlator {
         self.written.insert(key, Written { name, count: 1, last: Timestamp::now() });
     }
 
-    fn spend(&mut self, object: &[String; 5], at: Timestamp) -> bool {
+    fn spend(&mut self, mut topic: Topic, at: Timestamp) -> bool {
+        if topic.kind == EventType::Normal {
+            topic.reason.clear();
+        }
         bound(&mut self.buckets, |bucket| bucket.last);
-        let bucket = self.buckets.entry(object.clone()).or_insert(Bucket { tokens: BURST, last: at });
+        let bucket = self.buckets.entry(topic).or_insert(Bucket { tokens: BURST, last: at });
         let elapsed = (at.as_millisecond() - bucket.last.as_millisecond()).max(0) as f64 / 1000.0;
         bucket.tokens = (bucket.tokens + elapsed / REFILL_SECONDS).min(BURST);
         bucket.last = at;
@@ -180,5 +183,15 @@ mod tests {
         assert_eq!(texts[9], "(combined from similar events): m9");
         assert!(matches!(correlator.judge(&mut occurrence("a", "x", 299)), Verdict::TooMany));
         assert!(matches!(correlator.judge(&mut occurrence("a", "x", 301)), Verdict::Write { .. }));
+    }
+
+    #[test]
+    fn a_flood_hides_no_new_warning() {
+        let mut correlator = Correlator::default();
+        for (kind, reason) in [(EventType::Normal, "A"), (EventType::Warning, "A"), (EventType::Warning, "B")] {
+            let verdicts = (0..30)
+                .map(|_| correlator.judge(&mut Occurrence { kind, reason: reason.into(), ..occurrence("a", "m", 0) }));
+            assert_eq!(verdicts.filter(|verdict| matches!(verdict, Verdict::Write { .. })).count(), 25);
+        }
     }
 }

@@ -16,6 +16,7 @@ use crate::worker::tests::Bench;
 struct Server {
     objects: watch::Sender<Option<Value>>,
     patches: Arc<parking_lot::Mutex<Vec<Value>>>,
+    events: Arc<parking_lot::Mutex<Vec<Value>>>,
 }
 
 impl Server {
@@ -37,6 +38,11 @@ impl Server {
         let all = changes.wait_for(Option::is_some).await.expect("it lives").clone().unwrap_or_default();
         let (parts, body) = request.into_parts();
         let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
+        if path.ends_with("/events") {
+            let text = body.collect().await.expect("a body").to_bytes();
+            self.events.lock().push(serde_json::from_slice(&text).expect("JSON"));
+            return json!({});
+        }
         let resource = ["pods", "nodes"].into_iter().find(|name| path.contains(name)).unwrap_or_default();
         let mut object = all[resource].clone();
         let version = object["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
@@ -204,4 +210,24 @@ async fn a_fault_of_the_node_is_no_crash_loop() {
     bench.fake.exit("sandbox-0-a-0", 1);
     tokio::time::sleep(Duration::from_secs(30)).await;
     bench.until("restarted", |b| b.called("start_container") == 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_that_hold_a_pod_back_reach_its_owner() {
+    for (change, text) in [
+        (json!({"metadata": {"name": "a".repeat(253)}}), "cannot create the log directory"),
+        (json!({"spec": {"runtimeClassName": "absent"}}), "absent"),
+    ] {
+        let server = Server::default();
+        let bench = server.kubelet();
+        let mut pod = pod("1");
+        apimachinery::patch::merge_patch(&mut pod, &change).expect("merged");
+        server.set("pods", pod);
+        follow_pods(&bench);
+        let explains =
+            |event: &Value| event["reason"] == "FailedCreatePodSandBox" && event["message"].to_string().contains(text);
+        bench.until(text, |_| server.events.lock().iter().any(explains)).await;
+        server.set("pods", Value::Null);
+        bench.until("removed", |bench| !bench.kubelet.has_worker("healed")).await;
+    }
 }

@@ -3,6 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use client::EventType::Warning;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::events::Events;
+use kubelet_base::objects::ObjectError;
 use kubelet_devices::claims::ClaimError;
 use kubelet_volumes::volumes::{Troubles, VolumeError};
 
@@ -12,13 +16,13 @@ use crate::userns::UserNamespaceError;
 /// The reason why a sync or the removal of a pod must be retried.
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError {
-    #[error("reading the runtime's state: {0}")]
+    #[error("error determining status: {0}")]
     Observe(#[source] cri::Error),
     #[error(transparent)]
     Runtime(#[from] cri::Error),
-    #[error(transparent)]
-    Lookup(#[from] LookupError),
-    #[error("creating {}: {source}", path.display())]
+    #[error("error killing pod: {0}")]
+    Kill(#[source] cri::Error),
+    #[error("error making pod data directory {}: {source}", path.display())]
     Folder {
         path: PathBuf,
         #[source]
@@ -35,20 +39,53 @@ pub enum SyncError {
     #[error("Failed to prepare dynamic resources: prepare dynamic resources: {0}")]
     Claims(#[from] ClaimError),
     #[error("Failed to create pod sandbox: {0}")]
-    Sandbox(#[source] SandboxError),
-    #[error("filtering its traffic: {0}")]
+    Sandbox(#[from] SandboxError),
+    #[error("Cannot apply network policies to the pod: {0}")]
     Network(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("its permit: {0}")]
+    #[error("Cannot get the pod's permit: {0}")]
     Permit(#[from] crate::permits::Error),
-    #[error("releasing its volumes: {0}")]
+    #[error("Unable to attach or mount volumes: {0}")]
+    PermitVolumes(#[source] ObjectError),
+    #[error("Cannot release the pod's dynamic resources: {0}")]
+    ReleaseClaims(#[source] ClaimError),
+    #[error("Cannot release the pod's volumes: {0}")]
     Release(#[source] VolumeError),
-    #[error("removing its logs: {0}")]
+    #[error("Cannot remove the pod's logs: {0}")]
     Logs(#[source] io::Error),
+}
+
+impl SyncError {
+    /// Tells the pod's owner in Warning Events, with upstream's reasons.
+    pub fn record(&self, events: &Events, pod: &Pod) {
+        let reason = match self {
+            Self::Volumes(troubles) => {
+                for message in troubles.0.iter().filter(|message| !message.is_early) {
+                    events.pod(pod, Warning, message.step.reason(), &message.text);
+                }
+                return;
+            }
+            Self::Folder { .. } => "Failed",
+            Self::Cgroups { .. } => "FailedCreatePodContainer",
+            Self::Claims(_) => "FailedPrepareDynamicResources",
+            Self::Sandbox(_) => "FailedCreatePodSandBox",
+            Self::Network(_) => "NetworkNotReady",
+            Self::Permit(_) => "FailedPermit",
+            Self::PermitVolumes(_) => "FailedMount",
+            Self::Kill(_) => "FailedKillPod",
+            Self::Release(_) => "FailedUnmount",
+            Self::Observe(_) | Self::Runtime(_) | Self::ReleaseClaims(_) | Self::Logs(_) => "FailedSync",
+        };
+        events.pod(pod, Warning, reason, &self.to_string());
+    }
 }
 
 /// The reason why a pod has no sandbox.
 #[derive(Debug, thiserror::Error)]
 pub enum SandboxError {
+    #[error("cannot create the log directory {}: {source}", path.display())]
+    LogDirectory { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Lookup(#[from] LookupError),
     #[error(transparent)]
     UserNamespace(#[from] UserNamespaceError),
     #[error(transparent)]

@@ -24,7 +24,7 @@ impl Worker {
             let pod = desired.pod.clone();
             self.take_failure(&desired);
             if let Err(error) = self.observe(&pod).await {
-                warn_once!(pod.uid(), error, pod = pod.describe(), "cannot stop pod, retrying");
+                self.warn(&pod, &error, "stop pod");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
@@ -39,7 +39,7 @@ impl Worker {
             tokio::select! {
                 outcome = kill => {
                     if let Err(error) = outcome {
-                        warn_once!(pod.uid(), error, pod = pod.describe(), "cannot stop pod, retrying");
+                        self.warn(&pod, &SyncError::Kill(error), "stop pod");
                         tokio::time::sleep(RETRY).await;
                     }
                 }
@@ -60,12 +60,7 @@ impl Worker {
         let uid = self.desired.lock().pod.uid().to_owned();
         while let Err(error) = self.kubelet.claims.unprepare(&uid).await {
             let desired = self.desired.lock().clone();
-            warn_once!(
-                desired.pod.uid(),
-                error,
-                pod = desired.pod.describe(),
-                "cannot release dynamic resources, retrying"
-            );
+            self.warn(&desired.pod, &SyncError::ReleaseClaims(error), "release dynamic resources");
             if desired.gone || desired.returns {
                 return;
             }
@@ -143,9 +138,9 @@ impl Worker {
         self.kubelet.images.forget(pod.uid());
         self.kubelet.crash_backoff.forget(&format!("{}/", pod.uid()));
         self.kubelet.cgroups.remove_pod(&pod);
-        let torn_down = self.tear_down_volumes(&pod, part).await;
+        let torn_down = self.tear_down_volumes(&pod, part).await.map_err(SyncError::Release);
         if let Err(error) = &torn_down {
-            warn_once!(pod.uid(), error, pod = pod.describe(), "cannot release volumes, retrying later");
+            self.warn(&pod, error, "release volumes");
         }
         torn_down.is_ok() && self.leave_guard(&pod).await
     }

@@ -91,6 +91,7 @@ impl Worker {
         let kubelet = self.kubelet.clone();
         let Some(permits) = kubelet.permits.as_ref().filter(|permits| permits.concern(pod)) else { return Ok(true) };
         if self.runtime.ready_sandbox().is_none() && self.has_namesake(pod).await? {
+            kubelet.events.pod(pod, Warning, "FailedPermit", "An earlier pod of this name still runs on the node");
             self.wake_in(RETRY);
             return Ok(false);
         }
@@ -126,11 +127,7 @@ impl Worker {
         if !permit::is_asked(pod) {
             return Ok(None);
         }
-        let means = self.means(pod).await.map_err(|error| {
-            let text = format!("Unable to attach or mount volumes: {error}");
-            self.kubelet.events.pod(pod, Warning, "FailedMount", &text);
-            Error::from(error)
-        })?;
+        let means = self.means(pod).await.map_err(SyncError::PermitVolumes)?;
         // Such a pod has never been listed.
         self.permit.is_unlisted |= means.is_err();
         if means.is_ok() && self.kubelet.own_node().is_some_and(|node| permit::is_disarmed(&node)) {

@@ -1,7 +1,6 @@
 //! One sync of a pod that should be running.
 
 use std::net::IpAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,10 +22,6 @@ use crate::actions::{Kill, KillReason, PodActions, compute_pod_actions};
 use crate::admission;
 use crate::runtime::container_config::container_hash;
 use crate::runtime::sandbox;
-
-fn make_folder(path: &Path) -> Result<(), SyncError> {
-    std::fs::create_dir_all(path).map_err(|source| SyncError::Folder { path: path.to_owned(), source })
-}
 
 impl Worker {
     /// Observes, plans, acts, and observes again.
@@ -145,8 +140,8 @@ impl Worker {
     /// Sets up the pod's folder, cgroup and volumes.
     async fn prepare(&mut self, pod: &Arc<Pod>) -> Result<Next, SyncError> {
         let kubelet = self.kubelet.clone();
-        let folder = kubelet.folders().pod(pod.uid());
-        make_folder(&folder)?;
+        let path = kubelet.folders().pod(pod.uid());
+        std::fs::create_dir_all(&path).map_err(|source| SyncError::Folder { path, source })?;
         if self.runtime.ready_sandbox().is_none() {
             let made = kubelet.cgroups.make_pod(pod, kubelet.config.pod_pids_max).await;
             made.map_err(|source| SyncError::Cgroups { uid: pod.uid().to_owned(), source })?;
@@ -179,12 +174,9 @@ impl Worker {
                 Ok(Next::Wait)
             }
             Err(error) if self.runtime.ready_sandbox().is_some() => {
-                // The pod keeps running with its current volumes, and a later change updates them. Only failed
-                // expansions are reported.
-                for message in error.0.iter().filter(|message| message.step == Step::NodeExpand) {
-                    kubelet.events.pod(pod, Warning, message.step.reason(), &message.text);
-                }
+                // The pod keeps running with its current volumes, and a later change updates them.
                 tracing::debug!(pod = pod.describe(), %error, "cannot update volumes");
+                SyncError::Volumes(error).record(&kubelet.events, pod);
                 self.wake_in(super::RETRY_MAX);
                 Ok(Next::Wait)
             }
@@ -195,12 +187,7 @@ impl Worker {
                 self.failure = Some(failure);
                 Ok(Next::Stop)
             }
-            Err(troubles) => {
-                for message in troubles.0.iter().filter(|message| !message.is_early) {
-                    kubelet.events.pod(pod, Warning, message.step.reason(), &message.text);
-                }
-                Err(SyncError::Volumes(troubles))
-            }
+            Err(troubles) => Err(SyncError::Volumes(troubles)),
         }
     }
 
@@ -210,12 +197,7 @@ impl Worker {
         if self.runtime.ready_sandbox().is_some() && claims.knows(pod) {
             return Ok(());
         }
-        let prepared = claims.prepare(pod, self.kubelet.given(pod.uid()).as_ref()).await;
-        prepared.map_err(|error| {
-            let error = SyncError::Claims(error);
-            self.kubelet.events.pod(pod, Warning, "FailedPrepareDynamicResources", &error.to_string());
-            error
-        })
+        Ok(claims.prepare(pod, self.kubelet.given(pod.uid()).as_ref()).await?)
     }
 
     fn pod_ips(&self, pod: &Pod) -> Vec<String> {
@@ -233,7 +215,7 @@ impl Worker {
                     "Pod sandbox changed, it will be killed and re-created.",
                 );
             }
-            kill::kill_pod(&kubelet, pod, &self.runtime, None).await?;
+            kill::kill_pod(&kubelet, pod, &self.runtime, None).await.map_err(SyncError::Kill)?;
             self.observe(pod).await?;
             if actions.create_sandbox.is_none() {
                 return Ok(());
@@ -245,7 +227,7 @@ impl Worker {
             self.observe(pod).await?;
         }
         let attempt = actions.create_sandbox.or(self.runtime.sandboxes.first().map(|s| s.attempt)).unwrap_or(0);
-        let users = kubelet.user_namespace(pod).await.map_err(|error| self.without_sandbox(pod, error))?;
+        let users = kubelet.user_namespace(pod).await.map_err(SandboxError::from)?;
         let config = sandbox::sandbox_config(pod, attempt, &kubelet.config, &kubelet.cgroups, &users);
         let sandbox_id = match actions.create_sandbox {
             Some(_) => self.create_sandbox(pod, &config).await?,
@@ -291,26 +273,20 @@ impl Worker {
     }
 
     async fn create_sandbox(&mut self, pod: &Arc<Pod>, config: &v1::PodSandboxConfig) -> Result<String, SyncError> {
-        make_folder(&crate::logs::log_directory(pod))?;
-        let handler = self.kubelet.runtime_handler(pod).await?;
-        self.kubelet.images.ensure_sandbox_image().await.map_err(|error| self.without_sandbox(pod, error))?;
-        match self.kubelet.runtime.run_pod_sandbox(config.clone(), &handler).await {
-            Ok(id) => {
-                self.kubelet.pleg.remember(&id, pod.uid());
-                self.observe(pod).await?;
-                // Report the pod's address as early as possible, because init containers may take long.
-                self.report(pod, false, false);
-                Ok(id)
-            }
-            Err(error) => Err(self.without_sandbox(pod, error)),
-        }
+        let id = self.run_sandbox(pod, config).await?;
+        self.kubelet.pleg.remember(&id, pod.uid());
+        self.observe(pod).await?;
+        // Report the pod's address as early as possible, because init containers may take long.
+        self.report(pod, false, false);
+        Ok(id)
     }
 
-    /// Reports in an Event that the pod has no sandbox, and returns that as an error.
-    fn without_sandbox(&self, pod: &Pod, why: impl Into<SandboxError>) -> SyncError {
-        let error = SyncError::Sandbox(why.into());
-        self.kubelet.events.pod(pod, Warning, "FailedCreatePodSandBox", &error.to_string());
-        error
+    async fn run_sandbox(&self, pod: &Pod, config: &v1::PodSandboxConfig) -> Result<String, SandboxError> {
+        let path = crate::logs::log_directory(pod);
+        std::fs::create_dir_all(&path).map_err(|source| SandboxError::LogDirectory { path, source })?;
+        let handler = self.kubelet.runtime_handler(pod).await?;
+        self.kubelet.images.ensure_sandbox_image().await?;
+        Ok(self.kubelet.runtime.run_pod_sandbox(config.clone(), &handler).await?)
     }
 
     /// Starts containers one after the other; a failure does not stop the rest.
