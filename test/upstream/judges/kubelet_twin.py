@@ -14,8 +14,9 @@ import time
 from pathlib import Path
 
 from images import LAB
-from pods import DATA, HOST_FOLDER, SOURCE, Generator, containers_of, from_corpus
+from pods import DATA, HOST_FOLDER, SERVER, SOURCE, Generator, containers_of, from_corpus
 from server import Json, Server
+from spellings import spellings
 
 # Each node's pods are in the namespace of its name.
 NODES = ("agent", "third")
@@ -50,6 +51,9 @@ def looking(spec: Json, node: str) -> Json:
     if "runAsGroup" in (security := spec.get("securityContext") or {}):
         security.setdefault("runAsUser", 0)
     for container in containers_of(spec):
+        if container["name"] == SERVER:
+            container.update(image="docker.io/coracle/web:v1", imagePullPolicy="Never")
+            continue
         places = [mount["mountPath"] for mount in container.get("volumeMounts") or []]
         container.pop("restartPolicy", None)
         container.update(image="docker.io/coracle/busybox:test", imagePullPolicy="Never", command=["/bin/sh", "-c", LOOK, "look", *places])
@@ -65,7 +69,8 @@ def with_own_host_folder(spec: Json, name: str) -> Json:
 
 
 def statuses_of(pod: Json) -> list[Json]:
-    return [*pod["status"].get("initContainerStatuses", []), *pod["status"].get("containerStatuses", [])]
+    statuses = [*pod["status"].get("initContainerStatuses", []), *pod["status"].get("containerStatuses", [])]
+    return [status for status in statuses if status["name"] != SERVER]
 
 
 def is_settled(pod: Json) -> bool:
@@ -185,6 +190,7 @@ def main() -> int:
         if here != upstream:
             return 1
     pods = [(f"seed {seed}", Generator(seed).spec()) for seed in range(options.seed, options.seed + options.count)]
+    pods += spellings()
     pods += from_corpus(options.corpus) if options.corpus else []
     pods = [(origin, spec) for origin, spec in pods if re.search(options.only, origin)]
     tally: collections.Counter[str] = collections.Counter()

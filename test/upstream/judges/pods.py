@@ -14,6 +14,8 @@ from server import Json
 SOURCE = "source"
 DATA = {"one": "1", "two.conf": "a = b\n", "THREE": "$(one)", "empty": ""}
 HOST_FOLDER = LAB / "host-folder"
+# The name of a sidecar that answers probes and hooks. The twin does not compare it.
+SERVER = "twin-server"
 # Fields that only select a node, or that need objects or programs which the twin does not have.
 OF_POD = """nodeName nodeSelector affinity topologySpreadConstraints schedulerName schedulingGates priority priorityClassName
     runtimeClassName serviceAccount serviceAccountName imagePullSecrets resourceClaims readinessGates hostUsers""".split()

@@ -1,7 +1,7 @@
 //! References to variables in commands and paths. Follows `k8s.io/kubernetes/third_party/forked/golang/expansion`.
 
 /// Replaces `$(NAME)` by the variable's value and `$$` by `$`. References to unknown variables are kept.
-pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
+pub fn expand(text: &str, mut lookup: impl FnMut(&str) -> Option<String>) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('$') {

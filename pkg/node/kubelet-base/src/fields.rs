@@ -40,7 +40,7 @@ pub fn pod_field(pod: &Pod, path: &str, pod_ips: &[String], host_ips: &[String])
         "metadata.uid" => pod.uid().to_owned(),
         "metadata.labels" => format_map(pod.labels()),
         "metadata.annotations" => format_map(pod.annotations()),
-        "spec.nodeName" => spec.node_name.clone().unwrap_or_default(),
+        "spec.nodeName" | "spec.host" => spec.node_name.clone().unwrap_or_default(),
         "spec.serviceAccountName" => spec.service_account_name.clone().unwrap_or_default(),
         "status.hostIP" => host_ips.first().cloned().unwrap_or_default(),
         "status.hostIPs" => host_ips.join(","),
@@ -84,7 +84,7 @@ pub fn resource_field(
     let value = match which {
         "limits" => {
             let limit = resources::effective_limits(pod.pod_spec(), container).get(resource).map(resources::milli);
-            limit.or_else(|| node_milli(node, resource))
+            limit.filter(|limit| *limit > 0).or_else(|| node_milli(node, resource))
         }
         // A missing request defaults to the limit, as in the API.
         "requests" => {
@@ -131,6 +131,7 @@ mod tests {
         let read = |path: &str| pod_field(&pod(), path, &["1.2.3.4".into()], &["5.6.7.8".into()]);
         assert_eq!(read("metadata.labels['a/b']").as_deref(), Ok("x"));
         assert_eq!(read("metadata.labels").as_deref(), Ok("a/b=\"x\"\nc=\"line\\n2\""));
+        assert_eq!(read("spec.host"), read("spec.nodeName"));
         assert_eq!(read("status.podIP").as_deref(), Ok("1.2.3.4"));
         assert_eq!(read("spec.nope"), Err(FieldError::Unsupported("spec.nope".into())));
     }
@@ -147,5 +148,13 @@ mod tests {
         assert_eq!(read("limits.cpu", Some("1m")), "1500");
         assert_eq!(read("requests.memory", Some("1Ki")), "1024");
         assert_eq!(read("limits.ephemeral-storage", None), "0");
+    }
+
+    #[test]
+    fn a_limit_of_zero_is_no_limit() {
+        let node = NodeResources { cpu_milli: 4000, memory: 0, ephemeral_storage: 0 };
+        let container = serde_json::from_value(json!({"resources": {"limits": {"cpu": "0"}}})).expect("a container");
+        let selector = serde_json::from_value(json!({"resource": "limits.cpu"})).expect("a selector");
+        assert_eq!(resource_field(&pod(), Some(&container), &selector, &node).as_deref(), Ok("4"));
     }
 }

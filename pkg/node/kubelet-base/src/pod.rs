@@ -104,7 +104,8 @@ impl PodExt for Pod {
     }
     fn grace_period_seconds(&self) -> i64 {
         let asked = self.metadata.deletion_grace_period_seconds.filter(|_| self.is_deleting());
-        asked.or(self.pod_spec().termination_grace_period_seconds).unwrap_or(30).max(0)
+        // The API has no upper limit, but deadlines overflow.
+        asked.or(self.pod_spec().termination_grace_period_seconds).unwrap_or(30).clamp(0, i32::MAX.into())
     }
 }
 

@@ -28,7 +28,7 @@ pub fn pod_dns(pod: &Pod, config: &Config) -> v1::DnsConfig {
         append_new(&mut dns.searches, extra.searches.iter().flatten().cloned());
         let options = extra.options.iter().flatten().map(|o| {
             let name = o.name.clone().unwrap_or_default();
-            o.value.as_ref().map_or(name.clone(), |value| format!("{name}:{value}"))
+            o.value.as_ref().filter(|value| !value.is_empty()).map_or(name.clone(), |value| format!("{name}:{value}"))
         });
         merge_options(&mut dns.options, options);
     }

@@ -6,10 +6,8 @@ use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 
 use crate::probes::{UnknownPort, http as http_probe};
 
-/// The timeout of an HTTP hook; preStop is also limited by the grace period.
-const HTTP_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout of an exec hook, which has none of its own.
-const EXEC_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Hooks have no timeout of their own; preStop is also limited by the grace period.
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, thiserror::Error)]
 pub enum HookError {
@@ -21,8 +19,8 @@ pub enum HookError {
     Port(#[from] UnknownPort),
     #[error(transparent)]
     Http(#[from] http_probe::GetError),
-    #[error("HTTP status {0}")]
-    Status(u16),
+    #[error("invalid handler: a hook needs exec, httpGet or sleep")]
+    NoAction,
 }
 
 /// Runs a hook and waits for its end.
@@ -35,7 +33,7 @@ pub async fn run(
 ) -> Result<(), HookError> {
     if let Some(exec) = &hook.exec {
         let command = exec.command.clone().unwrap_or_default();
-        let output = runtime.exec_sync(container_id, command.clone(), EXEC_TIMEOUT).await?;
+        let output = runtime.exec_sync(container_id, command.clone(), TIMEOUT).await?;
         if output.exit_code == 0 {
             return Ok(());
         }
@@ -45,12 +43,52 @@ pub async fn run(
     if let Some(get) = &hook.http_get {
         let ports = container.and_then(|c| c.ports.as_deref()).unwrap_or_default();
         let request = http_probe::Request::from_action(get, pod_ip, ports)?;
-        let answer = http_probe::get(&request, HTTP_TIMEOUT).await?;
-        // Upstream accepts any response; here an error status means that the hook failed.
-        return if answer.status < 400 { Ok(()) } else { Err(HookError::Status(answer.status)) };
+        return Ok(get_any_answer(request).await?);
     }
-    if let Some(sleep) = &hook.sleep {
-        tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
-    }
+    let sleep = hook.sleep.as_ref().ok_or(HookError::NoAction)?;
+    tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
     Ok(())
+}
+
+/// As in upstream, every status counts as success, and a server without TLS is asked again without it.
+async fn get_any_answer(mut request: http_probe::Request) -> Result<(), http_probe::GetError> {
+    let outcome = http_probe::get(&request, TIMEOUT).await.map(drop);
+    if !outcome.as_ref().is_err_and(http_probe::GetError::is_plain_answer) {
+        return outcome;
+    }
+    request.tls = false;
+    request.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("authorization"));
+    http_probe::get(&request, TIMEOUT).await.map(drop).or(outcome)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn any_answer_ends_a_hook_and_credentials_need_tls() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let hook = json!({"httpGet": {"scheme": "HTTPS", "port": listener.local_addr().unwrap().port(), "httpHeaders": [
+            {"name": "Authorization", "value": "secret"}, {"name": "Accept", "value": ""}, {"name": "x-own", "value": "1"}]}});
+        let server = tokio::spawn(async move {
+            let mut request = Vec::with_capacity(8192);
+            for _ in 0..2 {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                request.clear();
+                stream.read_buf(&mut request).await.unwrap();
+                let answer = format!("HTTP/1.1 404 X\r\n{}\r\n", "Set-Cookie: a=b\r\n".repeat(120));
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+            String::from_utf8(request).unwrap()
+        });
+        run(&cri::fake::Fake::new(), "", None, "127.0.0.1", &serde_json::from_value(hook).unwrap()).await.unwrap();
+        let request = server.await.unwrap();
+        assert!(
+            request.contains("X-Own: 1") && !request.contains("secret") && !request.contains("Accept"),
+            "{request}"
+        );
+    }
 }

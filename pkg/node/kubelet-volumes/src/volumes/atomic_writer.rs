@@ -2,11 +2,11 @@
 //! points to, and every visible name is a link through `..data`. Replacing that one link changes all files at once, and
 //! readers can watch `..data` for it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use super::Files;
 use super::ownership::{self, Group};
@@ -25,11 +25,13 @@ pub struct File {
     pub user: Option<u32>,
 }
 
+/// Files by the one spelling of their path that a directory listing gives.
+type CleanFiles<'a> = BTreeMap<String, &'a File>;
+
 /// Makes `folder` contain exactly `files`; does nothing if it already does. `group` is the pod's fsGroup.
 pub fn write(folder: &Path, files: &Files, group: Option<Group>) -> io::Result<()> {
-    for path in files.keys() {
-        check(path)?;
-    }
+    let cleaned = files.iter().map(|(path, file)| Ok((clean(path)?, file)));
+    let files = &cleaned.collect::<io::Result<CleanFiles<'_>>>()?;
     fs::create_dir_all(folder)?;
     // A tmpfs keeps its sticky bit, as on Kubernetes.
     let sticky = fs::metadata(folder)?.permissions().mode() & 0o1000;
@@ -76,12 +78,12 @@ fn remove_old(folder: &Path, current: &Path) -> io::Result<()> {
 }
 
 /// Accepts only relative paths inside of the volume that do not clash with our own names.
-fn check(path: &str) -> io::Result<()> {
-    let plain = Path::new(path).components().all(|c| matches!(c, Component::Normal(_)));
-    if path.is_empty() || !plain || path.starts_with("..") {
+fn clean(path: &str) -> io::Result<String> {
+    let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    if path.starts_with('/') || names.contains(&"..") || names.first().is_none_or(|first| first.starts_with("..")) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("invalid path {path:?}")));
     }
-    Ok(())
+    Ok(names.join("/"))
 }
 
 fn make_dated(folder: &Path) -> io::Result<PathBuf> {
@@ -104,7 +106,7 @@ fn write_file(folder: &Path, path: &str, file: &File) -> io::Result<()> {
 }
 
 /// Whether the timestamped folder has exactly these files.
-fn holds(folder: &Path, files: &Files, group: Option<Group>) -> io::Result<bool> {
+fn holds(folder: &Path, files: &CleanFiles<'_>, group: Option<Group>) -> io::Result<bool> {
     let mut present = BTreeSet::new();
     collect(folder, folder, &mut present)?;
     if present.len() != files.len() || !files.keys().all(|path| present.contains(path)) {
@@ -140,7 +142,7 @@ fn collect(root: &Path, folder: &Path, into: &mut BTreeSet<String>) -> io::Resul
 }
 
 /// Links the visible names (the first component of each path) through `..data`, and removes those that are gone.
-fn link_names(folder: &Path, files: &Files) -> io::Result<()> {
+fn link_names(folder: &Path, files: &CleanFiles<'_>) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for name in &wanted {
         let link = folder.join(name);
@@ -226,7 +228,7 @@ mod tests {
     #[test]
     fn names_that_leave_the_volume_are_refused() {
         let folder = temporary("escape");
-        for bad in ["../x", "/etc/x", "..data", "a/../../b", ""] {
+        for bad in ["../x", "/etc/x", "..data", "a/../../b", "", ".", "./..data"] {
             assert!(write(&folder, &files(&[(bad, "")]), None).is_err(), "{bad}");
         }
         fs::remove_dir_all(folder).expect("removed");
@@ -238,5 +240,16 @@ mod tests {
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o1777)).expect("set");
         write(root.path(), &Files::new(), None).expect("written");
         assert_eq!(fs::metadata(root.path()).expect("it is there").mode() & 0o7777, 0o1777);
+    }
+
+    #[test]
+    fn every_spelling_of_a_path_gives_the_same_file() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let versions = ["./a/b", "a//b", "a/./b", "a/b/", "a/b/.", "a/b"].map(|path| {
+            write(folder.path(), &files(&[(path, "1")]), None).expect(path);
+            assert_eq!(fs::read_to_string(folder.path().join("a/b")).expect(path), "1");
+            fs::read_link(folder.path().join(DATA)).expect("a link")
+        });
+        assert_eq!(BTreeSet::from(versions).len(), 1, "unchanged content was written again");
     }
 }

@@ -67,9 +67,8 @@ fn make_mount_point(from: &Ingredients<'_>, mounts: &[v1::Mount], inner: &v1::Mo
 
 fn one(from: &Ingredients<'_>, at: usize, mount: &VolumeMount) -> Result<v1::Mount, VolumeError> {
     let volume = from.made.get(&mount.name).ok_or_else(|| missing(from.pod, &mount.name))?;
-    let lookup = |name: &str| from.environment.iter().rev().find(|(n, _)| n == name).map(|(_, v)| v.clone());
     let sub_path = match (&mount.sub_path, &mount.sub_path_expr) {
-        (_, Some(expression)) if !expression.is_empty() => expand(expression, lookup),
+        (_, Some(expression)) if !expression.is_empty() => expand_sub_path(expression, from.environment)?,
         (Some(path), _) => path.clone(),
         _ => String::new(),
     };
@@ -92,6 +91,19 @@ fn one(from: &Ingredients<'_>, at: usize, mount: &VolumeMount) -> Result<v1::Mou
         image,
         ..Default::default()
     })
+}
+
+/// Refuses unset and empty variables, as upstream does: the container would see the parts of other pods.
+fn expand_sub_path(expression: &str, environment: &[(String, String)]) -> Result<String, VolumeError> {
+    let mut missing = BTreeSet::new();
+    let path = expand(expression, |name| {
+        let value = environment.iter().rfind(|(other, _)| other == name).map(|(_, value)| value.clone());
+        if value.as_ref().is_none_or(String::is_empty) {
+            missing.insert(name.to_owned());
+        }
+        value
+    });
+    if missing.is_empty() { Ok(path) } else { Err(VolumeError::MissingVariables(Vec::from_iter(missing))) }
 }
 
 /// The mounts as reported in the container's status.
@@ -251,5 +263,11 @@ mod tests {
         assert!(at("outer/keys/extra").is_file() && !at("outer/var/cache/deeper").exists());
         fill("2");
         assert!(at("outer/var/cache").is_dir() && at("outer/extra").is_file());
+    }
+
+    #[test]
+    fn a_sub_path_needs_all_its_variables() {
+        let error = expand_sub_path("$(UNSET)/$(EMPTY)/$$(ESCAPED)", &[("EMPTY".into(), String::new())]);
+        assert_eq!(error.expect_err("no path").to_string(), "missing value for EMPTY, UNSET");
     }
 }

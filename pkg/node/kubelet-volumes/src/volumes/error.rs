@@ -48,6 +48,8 @@ pub enum VolumeError {
     },
     #[error("invalid path {0:?}")]
     BadPath(String),
+    #[error("missing value for {}", .0.join(", "))]
+    MissingVariables(Vec<String>),
     #[error("volume {0:?} is not defined")]
     Undefined(String),
     #[error("volume {0:?} is not mounted yet")]

@@ -20,6 +20,7 @@ use url::{Position, Url};
 use super::{Attempt, UnknownPort, resolve_port};
 
 const BODY_MAX: usize = 10 * 1024;
+const HEADERS_MAX: usize = 1000;
 const REQUESTS_MAX: usize = 10;
 /// The status codes of redirects to follow.
 const MOVED: [u16; 5] = [301, 302, 303, 307, 308];
@@ -35,7 +36,7 @@ pub struct Request {
 }
 
 pub struct Answer {
-    pub status: u16,
+    status: u16,
     location: Option<String>,
     body: String,
 }
@@ -46,6 +47,15 @@ pub struct Answer {
 pub struct GetError {
     url: String,
     source: RequestError,
+}
+
+impl GetError {
+    /// Whether the server answered the TLS handshake with something else than TLS.
+    pub fn is_plain_answer(&self) -> bool {
+        let RequestError::Tls(error) = &self.source else { return false };
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        matches!(cause, Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)))
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +120,15 @@ fn escaped(text: &str) -> String {
     let target = text.split('#').next().unwrap_or_default();
     let is_url = target.split('?').next().unwrap_or_default().split('%').skip(1).all(is_escape);
     const WHOLE_PATH: &AsciiSet = &ESCAPED.add(b'%').add(b'?');
-    if is_url { utf8_percent_encode(target, ESCAPED) } else { utf8_percent_encode(text, WHOLE_PATH) }.to_string()
+    if is_url { utf8_percent_encode(without_origin(target), ESCAPED) } else { utf8_percent_encode(text, WHOLE_PATH) }
+        .to_string()
+}
+
+/// Some charts give a whole URL as the path. Upstream replaces its scheme and host.
+fn without_origin(url: &str) -> &str {
+    let rest = ["http://", "https://", "//"].iter().find_map(|start| url.strip_prefix(start));
+    let Some(rest) = rest.filter(|_| !url.starts_with("///")) else { return url };
+    rest.find(['/', '?']).map_or("", |at| &rest[at..])
 }
 
 pub async fn probe(request: &Request, timeout: Duration) -> Attempt {
@@ -172,11 +190,18 @@ async fn exchange<S>(stream: S, request: &Request) -> Result<Answer, RequestErro
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+        // As Go writes and reads headers.
+        .title_case_headers(true)
+        .max_headers(HEADERS_MAX)
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .handshake(TokioIo::new(stream))
+        .await?;
     let connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection));
     let mut message = http::Request::get(request.path.as_str());
     let own = |name: &str| request.headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
-    if !own("host") {
+    if !request.headers.iter().any(|(name, value)| name.eq_ignore_ascii_case("host") && !value.is_empty()) {
         message = message.header(header::HOST, request.authority());
     }
     if !own("user-agent") {
@@ -185,7 +210,10 @@ where
     if !own("accept") {
         message = message.header(header::ACCEPT, "*/*");
     }
-    for (name, value) in &request.headers {
+    // An empty value removes one of these defaults.
+    let has_default =
+        |name: &str| ["host", "user-agent", "accept"].iter().any(|known| name.eq_ignore_ascii_case(known));
+    for (name, value) in request.headers.iter().filter(|(name, value)| !value.is_empty() || !has_default(name)) {
         message = message.header(name, value);
     }
     let message = message.header(header::CONNECTION, "close").body(Empty::<Bytes>::new())?;
@@ -320,9 +348,14 @@ mod tests {
 
     #[test]
     fn unusual_paths_are_escaped() {
-        for (path, expected) in
-            [("/a b/ü", "/a%20b/%C3%BC"), ("/a%20b?c=d&e=%#part", "/a%20b?c=d&e=%"), ("/100%?", "/100%25%3F")]
-        {
+        for (path, expected) in [
+            ("/a b/ü", "/a%20b/%C3%BC"),
+            ("/a%20b?c=d&e=%#part", "/a%20b?c=d&e=%"),
+            ("/100%?", "/100%25%3F"),
+            ("http://localhost:80/a?b", "/a?b"),
+            ("//a/b", "/b"),
+            ("///a", "///a"),
+        ] {
             assert_eq!(escaped(path), expected);
         }
     }

@@ -66,7 +66,9 @@ async fn pre_stop(
     hook: &LifecycleHandler,
     grace: Duration,
 ) {
-    let ip = pod_ips.first().map(String::as_str).unwrap_or_default();
+    // The runtime knows no address of a pod on the host's network.
+    let host_ips = kubelet.host_ips();
+    let ip = if pod.host_network() { &host_ips } else { pod_ips }.first().map(String::as_str).unwrap_or_default();
     let run = hooks::run(&*kubelet.runtime, request.id, container, ip, hook);
     match tokio::time::timeout(grace, run).await {
         Ok(Ok(())) => {}
