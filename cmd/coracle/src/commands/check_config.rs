@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anyhow::bail;
+use kubelet_images::containerd::{self, snapshotter};
 
 use crate::flags::{CheckOptions, NetworkOptions, config_file};
 use crate::system::cgroups;
@@ -13,7 +14,7 @@ use crate::system::requirements::{free_bytes, is_installed};
 
 /// Prints a line for each check. Fails if anything needed is missing.
 pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
-    let machine = vec![root(), space(&options.data_dir)];
+    let machine = vec![overlay(options), root(), space(&options.data_dir)];
     let findings: Vec<Finding> =
         [programs(), kernel(), cgroups::check(cgroups::ROOT.as_ref()), machine, network(options), firewalls()]
             .into_iter()
@@ -64,15 +65,17 @@ fn kernel() -> Vec<Finding> {
         remedy: (!Path::new(path).exists()).then(|| remedy.to_owned()),
         needed: true,
     };
-    let mut findings: Vec<Finding> = KERNEL.iter().map(exists).collect();
-    let filesystems = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
-    findings.push(Finding {
-        what: "overlay file system".to_owned(),
-        remedy: (!filesystems.contains("\toverlay"))
-            .then(|| "modprobe overlay, or a kernel with CONFIG_OVERLAY_FS".to_owned()),
-        needed: true,
-    });
-    findings
+    KERNEL.iter().map(exists).collect()
+}
+
+/// A node needs overlayfs only if its settings name it, or its images are stored in it.
+fn overlay(options: &CheckOptions) -> Finding {
+    let runtime = containerd::Options::below(&options.data_dir);
+    let named = config_file::values_of(options.config.as_deref(), "snapshotter").map(|values| values.concat());
+    let needed = named.as_deref().or(runtime.snapshotter_in_use()) == Some(snapshotter::OVERLAYFS);
+    let otherwise = if needed { "or set `snapshotter: native`" } else { "without it, a node copies its images" };
+    let remedy = snapshotter::try_overlay(&runtime.root).err().map(|error| format!("{error}; {otherwise}"));
+    Finding { what: "overlay file system".to_owned(), remedy, needed }
 }
 
 /// The settings of the configuration file, and those that an agent has from its servers.
