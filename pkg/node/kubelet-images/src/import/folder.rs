@@ -5,10 +5,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use apimachinery::text::{SettingsError, read_settings};
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::PathWatcher;
 use cri::ImageService;
 use cri::containerd::Containerd;
 use kubelet_base::warn_once;
@@ -22,8 +22,6 @@ use crate::names::stored_name;
 const OF_FOLDER: &str = "imported-images.json";
 /// Another file, because another process writes it.
 const OF_COMMANDS: &str = "imported-by-command.json";
-/// A file that changes within this time is still being written.
-const QUIET: Duration = Duration::from_millis(200);
 
 /// The result of importing a file, so that it is not imported again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,20 +41,14 @@ pub async fn follow(
     root_dir: &Path,
     mut listed: impl FnMut(BTreeSet<String>),
 ) {
-    // A new link has no other event than its creation.
-    let arrivals = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::CREATE;
-    let events = arrivals | WatchFlags::DELETE | WatchFlags::MOVED_FROM;
-    let watcher = fs::create_dir_all(folder).and_then(|()| FolderWatcher::new(folder, events));
+    let watcher = fs::create_dir_all(folder).and_then(|()| PathWatcher::new([folder]));
     for name in imported(root_dir) {
         if let Err(error) = complete_names(containerd, images, &name).await {
             tracing::warn!(name, %error, "cannot name an imported image by its digest");
         }
     }
-    let mut quiet = Duration::ZERO;
     loop {
-        let files = files(folder);
-        tokio::time::sleep(std::mem::replace(&mut quiet, QUIET)).await;
-        listed(import_all(containerd, images, files, root_dir).await);
+        listed(import_all(containerd, images, files(folder), root_dir).await);
         let changed = match &watcher {
             Ok(watcher) => watcher.changed().await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
@@ -116,10 +108,6 @@ async fn import_all(
                 Ok(names) => drop(known.insert(path, Record { names, ..record })),
                 Err(error) => tracing::error!(path = %path.display(), %error, "skipping list that cannot be read"),
             }
-            continue;
-        }
-        // Its writer will close it, which begins another round.
-        if !stamp(&path).is_ok_and(|now| now.size == record.size) {
             continue;
         }
         let before = known.get(&path).filter(|before| Record { names: Vec::new(), ..(*before).clone() } == record);
