@@ -44,7 +44,7 @@ pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     host::prepare()?;
     let mut cluster = Cluster::start()?;
     let k = &cluster.kubectl;
-    k.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=4")?;
+    k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=4")?;
     k.run(r#"patch deployment web -p '{"spec":{"template":{"spec":{"terminationGracePeriodSeconds":1}}}}'"#)?;
     k.run("expose deployment web --port=80 --target-port=8080")?;
     k.run("rollout status deployment/web --timeout=120s")?;

@@ -214,7 +214,7 @@ pub fn pod_maker(node: Option<&str>) -> impl Fn(&str) -> String + Send + Sync + 
     let mut pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": NAME, "labels": {"app": "bench"}},
         "spec": {
-            "containers": [{"name": "main", "image": "docker.io/coracle/busybox:test",
+            "containers": [{"name": "main", "image": "coracle.invalid/busybox:test",
                 "resources": {"requests": {"cpu": "10m", "memory": "10Mi"}}}],
             "tolerations": [{"operator": "Exists"}],
             // Selects only the benchmark's own nodes, so that a real node is not asked to run thousands of pods.

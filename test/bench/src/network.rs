@@ -159,7 +159,7 @@ impl Bench {
     /// Starts a pod that sends datagrams, and one that receives them.
     async fn pods(&self) -> anyhow::Result<()> {
         for name in ["client", "server"] {
-            let container = json!({"name": "web", "image": "docker.io/coracle/web:v1"});
+            let container = json!({"name": "web", "image": "coracle.invalid/web:v1"});
             let pod = json!({"metadata": {"name": name, "labels": {"app": name}}, "spec": {"containers": [container]}});
             self.create("/api/v1/namespaces/default/pods", &pod).await?;
         }

@@ -37,7 +37,7 @@ fn start(cluster: &mut Cluster, report: &mut Report) -> anyhow::Result<()> {
     eventually_fast(|| host::shell("curl -skf https://127.0.0.1:6443/readyz").map(drop))?;
     report.add("start to /readyz", SERVER, started.elapsed().as_secs_f64(), "s", "(empty data folder)");
     eventually_fast(|| {
-        cluster.kubectl.run("run first --image=docker.io/coracle/busybox:test --command -- sleep 3600").map(drop)
+        cluster.kubectl.run("run first --image=coracle.invalid/busybox:test --command -- sleep 3600").map(drop)
     })?;
     cluster.kubectl.run("wait --for=jsonpath={.status.phase}=Running pod/first --timeout=60s")?;
     report.add(
@@ -81,7 +81,7 @@ async fn bare_cri() -> anyhow::Result<f64> {
         };
         let config = v1::ContainerConfig {
             metadata: Some(v1::ContainerMetadata { name: "main".into(), attempt: 0 }),
-            image: Some(v1::ImageSpec { image: "docker.io/coracle/busybox:test".into(), ..v1::ImageSpec::default() }),
+            image: Some(v1::ImageSpec { image: "coracle.invalid/busybox:test".into(), ..v1::ImageSpec::default() }),
             command: vec!["sleep".into(), "3600".into()],
             linux: Some(v1::LinuxContainerConfig::default()),
             ..v1::ContainerConfig::default()
@@ -109,7 +109,7 @@ async fn through_the_api(kubeconfig: &Path) -> anyhow::Result<f64> {
         let pod: Pod = serde_json::from_value(serde_json::json!({
             "metadata": {"name": name},
             "spec": {"terminationGracePeriodSeconds": 0, "containers": [
-                {"name": "main", "image": "docker.io/coracle/busybox:test", "command": ["sleep", "3600"]}]},
+                {"name": "main", "image": "coracle.invalid/busybox:test", "command": ["sleep", "3600"]}]},
         }))?;
         let fields = WatchParams::default().fields(&format!("metadata.name={name}"));
         let mut events = std::pin::pin!(pods.watch(&fields, "0").await?);
@@ -151,7 +151,7 @@ fn idle(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
 
 /// Measures the memory of a node with ten pods, each of which has a shim.
 fn with_pods(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
-    cluster.kubectl.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=10")?;
+    cluster.kubectl.run("create deployment web --image=coracle.invalid/web:v1 --replicas=10")?;
     cluster.kubectl.run("rollout status deployment/web --timeout=60s")?;
     std::thread::sleep(IDLE);
     let pid = cluster.pid();

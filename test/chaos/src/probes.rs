@@ -19,7 +19,7 @@ const AGAIN: Duration = Duration::from_millis(20);
 /// exceeds the limit.
 pub async fn loops(mut caller: Caller, name: String, begun: Instant, limit: Duration) -> [Option<Duration>; 2] {
     let labels = json!({ "app": name });
-    let container = json!([{ "name": "main", "image": "docker.io/coracle/web:v1" }]);
+    let container = json!([{ "name": "main", "image": "coracle.invalid/web:v1" }]);
     let spec = json!({ "terminationGracePeriodSeconds": 0, "containers": container });
     let pod =
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "labels": labels }, "spec": spec });
@@ -77,7 +77,7 @@ pub async fn holders(caller: &mut Caller) -> [Option<String>; 2] {
 /// Creates pods that must not be disturbed and waits until they run.
 pub async fn pods(caller: &mut Caller, limit: Duration) -> anyhow::Result<Vec<String>> {
     let labels = json!({ "app": "stay" });
-    let container = json!([{ "name": "main", "image": "docker.io/coracle/web:v1" }]);
+    let container = json!([{ "name": "main", "image": "coracle.invalid/web:v1" }]);
     let template = json!({ "metadata": { "labels": labels }, "spec": { "containers": container } });
     let spec = json!({ "replicas": 3, "selector": { "matchLabels": labels }, "template": template });
     let deployment =

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-pub const BUSYBOX: &str = "docker.io/coracle/busybox:test";
+pub const BUSYBOX: &str = "coracle.invalid/busybox:test";
 /// Serves HTTP on port 8080 and returns its host name at `/hostname`.
-pub const WEB: &str = "docker.io/coracle/web:v1";
-pub const WEB_2: &str = "docker.io/coracle/web:v2";
+pub const WEB: &str = "coracle.invalid/web:v1";
+pub const WEB_2: &str = "coracle.invalid/web:v2";
 /// Webhooks, an API server and an HTTPS client: see `test/images/extension`.
-pub const EXTENSION: &str = "docker.io/coracle/extension:test";
+pub const EXTENSION: &str = "coracle.invalid/extension:test";
 
 /// An idle container.
 pub fn idle() -> Value {

@@ -11,7 +11,7 @@ const [namespace, name] = ['default', 'javascript'];
 const informer = makeInformer(config, `/api/v1/namespaces/${namespace}/pods`, () => core.listNamespacedPod({ namespace }));
 const running = new Promise((done) => informer.on('change', (pod) => pod.metadata.name === name && pod.status.phase === 'Running' && done()));
 await informer.start();
-const container = { name: 'main', image: 'docker.io/coracle/busybox:test', command: ['sleep', '600'] };
+const container = { name: 'main', image: 'coracle.invalid/busybox:test', command: ['sleep', '600'] };
 await core.createNamespacedPod({ namespace, body: { metadata: { name, labels: { first: '1' } }, spec: { containers: [container] } } });
 await running;
 console.log('an informer in JavaScript sees its pod run');

@@ -52,11 +52,11 @@ def looking(spec: Json, node: str) -> Json:
         security.setdefault("runAsUser", 0)
     for container in containers_of(spec):
         if container["name"] == SERVER:
-            container.update(image="docker.io/coracle/web:v1", imagePullPolicy="Never")
+            container.update(image="coracle.invalid/web:v1", imagePullPolicy="Never")
             continue
         places = [mount["mountPath"] for mount in container.get("volumeMounts") or []]
         container.pop("restartPolicy", None)
-        container.update(image="docker.io/coracle/busybox:test", imagePullPolicy="Never", command=["/bin/sh", "-c", LOOK, "look", *places])
+        container.update(image="coracle.invalid/busybox:test", imagePullPolicy="Never", command=["/bin/sh", "-c", LOOK, "look", *places])
     return {**spec, "nodeName": node, "restartPolicy": "Never", "terminationGracePeriodSeconds": 0}
 
 

@@ -40,7 +40,7 @@ items:
     selector: {matchLabels: {app: shop}}
     template:
       metadata: {labels: {app: shop}}
-      spec: {containers: [{name: web, image: "docker.io/coracle/web:v1"}]}
+      spec: {containers: [{name: web, image: "coracle.invalid/web:v1"}]}
 - {apiVersion: v1, kind: Service, metadata: {name: shop}, spec: {selector: {app: shop}, ports: [{port: 8080}]}}
 - apiVersion: networking.k8s.io/v1
   kind: Ingress

@@ -88,7 +88,7 @@ impl Planner {
             let line = match self.random.random_range(0..5) {
                 0 => format!("scale deployment web --replicas={}", self.random.random_range(3..8)),
                 1 => format!("scale statefulset db --replicas={}", self.random.random_range(1..4)),
-                2 => "set image deployment/web main=docker.io/coracle/web:v2".to_owned(),
+                2 => "set image deployment/web main=coracle.invalid/web:v2".to_owned(),
                 3 => "delete pod db-0 --wait=false".to_owned(),
                 _ => "delete pod db-0 --force --wait=false".to_owned(),
             };

@@ -16,7 +16,7 @@ spec:
             podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: alone}}}
       containers:
       - name: main
-        image: docker.io/coracle/web:v1
+        image: coracle.invalid/web:v1
         args: [record, RECORDER, $(NAME) $(UID)]
         env:
         - {name: NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -33,7 +33,7 @@ spec:
     spec:
       containers:
       - name: main
-        image: docker.io/coracle/web:v1
+        image: coracle.invalid/web:v1
         args: [record, RECORDER, recreated $(UID)]
         env:
         - {name: UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}

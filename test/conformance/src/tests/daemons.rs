@@ -99,7 +99,7 @@ async fn rolled_back(cluster: &Cluster) -> anyhow::Result<()> {
             json!([{"name": "main", "image": image, "imagePullPolicy": "Never", "command": ["sleep", "3600"]}]);
         json!({"spec": {"template": {"spec": {"containers": container}}}})
     };
-    sets.patch("daemon", &image("docker.io/coracle/missing:test")).await?;
+    sets.patch("daemon", &image("coracle.invalid/missing:test")).await?;
     sets.until("daemon", "the rollout MUST begin", |set| set["status"]["updatedNumberScheduled"] != 0).await?;
     cluster.of(POD).until_count(&cluster.selector(), before.len() + 1).await?;
     sets.change("daemon", |set| set["spec"]["template"] = object["spec"]["template"].clone()).await?;

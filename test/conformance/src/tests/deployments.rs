@@ -23,7 +23,7 @@ fn is_complete(deployment: &Value) -> bool {
 /// A template whose pods never start: their image is missing.
 fn stuck(cluster: &Cluster) -> Value {
     let mut container = idle();
-    container["image"] = json!("docker.io/coracle/missing:test");
+    container["image"] = json!("coracle.invalid/missing:test");
     container["imagePullPolicy"] = json!("Never");
     template(&cluster.labels(), container)
 }

@@ -13,7 +13,7 @@ async fn must_find(cluster: &Cluster, metadata: &str, spec: &str, finding: &str)
     let body = format!(
         r#"{{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {{"name": "strict", {metadata} "labels": {{"app": "web"}}}},
            "spec": {{{spec} "selector": {{"matchLabels": {{"app": "web"}}}}, "template": {{"metadata": {{"labels": {{"app": "web"}}}},
-           "spec": {{"containers": [{{"name": "web", "image": "docker.io/coracle/web:v1"}}]}}}}}}}}"#
+           "spec": {{"containers": [{{"name": "web", "image": "coracle.invalid/web:v1"}}]}}}}}}}}"#
     );
     let path = format!("{}?fieldManager=conformance&fieldValidation=Strict", cluster.of(DEPLOYMENT).path());
     let outcome = cluster.request("POST", &path, &[("content-type", "application/json")], body.into()).await;

@@ -1,4 +1,4 @@
-image: docker.io/coracle/busybox:test
+image: coracle.invalid/busybox:test
 replicas: 1
 persistence:
   # Empty: the default class of the cluster.

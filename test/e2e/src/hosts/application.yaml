@@ -15,7 +15,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
       - name: main
-        image: docker.io/coracle/web:v1
+        image: coracle.invalid/web:v1
         readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 2}
 ---
 apiVersion: v1
@@ -43,7 +43,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 5
       containers:
-      - {name: main, image: "docker.io/coracle/web:v1"}
+      - {name: main, image: "coracle.invalid/web:v1"}
 ---
 apiVersion: v1
 kind: Service

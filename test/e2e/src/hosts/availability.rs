@@ -20,7 +20,7 @@ const FLAGS: &str = " --node-monitor-grace-period=30s --default-unreachable-tole
 /// How far the time of a return may be from its prediction. All hosts share one machine, and the build is not optimized.
 const EARLY: u64 = 15;
 const LATE: u64 = 25;
-const WEB: &str = "docker.io/coracle/web:v1";
+const WEB: &str = "coracle.invalid/web:v1";
 /// No registry listens at this port of a host.
 const IMPORTED: &str = "localhost:5000/imported:1";
 

@@ -27,7 +27,7 @@ pub fn restored() -> anyhow::Result<()> {
         hosts[0].launch("server")?;
         let k = hosts[0].kubectl()?;
         wait_nodes(&k, &mut hosts[..1], 1)?;
-        k.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=2")?;
+        k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=2")?;
         k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
         k.run("create configmap before")?;
         step("snapshots come by themselves, and the oldest go", || scheduled(&hosts[0]))?;

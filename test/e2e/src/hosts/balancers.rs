@@ -18,7 +18,7 @@ metadata: {name: web, labels: {app: web}}
 spec:
   nodeName: agent-1
   terminationGracePeriodSeconds: 0
-  containers: [{name: main, image: 'docker.io/coracle/web:v1'}]
+  containers: [{name: main, image: 'coracle.invalid/web:v1'}]
 ---
 apiVersion: v1
 kind: Service

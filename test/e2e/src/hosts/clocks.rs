@@ -23,9 +23,9 @@ pub fn leap() -> anyhow::Result<()> {
             host.environment = clocks[usize::from(number == 2)].environment.to_vec();
         }
         start(hosts, 2, "")?;
-        let pod = r#"run web --image=docker.io/coracle/web:v1 --overrides={"spec":{"nodeName":"agent-1"}}"#;
+        let pod = r#"run web --image=coracle.invalid/web:v1 --overrides={"spec":{"nodeName":"agent-1"}}"#;
         kubectl(&hosts[0], pod)?;
-        kubectl(&hosts[0], "create cronjob yearly --image=docker.io/coracle/web:v1 --schedule=@yearly")?;
+        kubectl(&hosts[0], "create cronjob yearly --image=coracle.invalid/web:v1 --schedule=@yearly")?;
         kubectl(&hosts[0], r#"patch cronjob yearly -p {"spec":{"jobTemplate":{"spec":{"suspend":true}}}}"#)?;
         eventually(LIMIT, || all_work(hosts))?;
         let before = pod_processes(&hosts[2]);

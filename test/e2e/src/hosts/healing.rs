@@ -22,7 +22,7 @@ pub fn an_agent_returns() -> anyhow::Result<()> {
             let address = k.run(&format!("get node {} -o 'jsonpath={{.status.addresses[0].address}}'", host.name))?;
             ensure!(address == host.address, "{} is at {address}", host.name);
         }
-        k.run(r#"run web --image=docker.io/coracle/web:v1 --overrides '{"spec":{"nodeName":"agent-1"}}'"#)?;
+        k.run(r#"run web --image=coracle.invalid/web:v1 --overrides '{"spec":{"nodeName":"agent-1"}}'"#)?;
         k.run("wait --for=condition=Ready pod/web --timeout=60s")?;
         let seconds = k.run("get pod web -o 'jsonpath={.spec.tolerations[*].tolerationSeconds}'")?;
         ensure!(seconds == "200 100", "the tolerations last {seconds:?}");

@@ -82,7 +82,7 @@ spec:
   volumes: [{name: memory, emptyDir: {medium: Memory}}, {name: disk, emptyDir: {}}]
   containers:
   - name: main
-    image: docker.io/coracle/web:v1
+    image: coracle.invalid/web:v1
     ports: [{containerPort: 8080, hostPort: 8081}]
     volumeMounts: [{name: memory, mountPath: /memory}, {name: disk, mountPath: /disk}]
 ---

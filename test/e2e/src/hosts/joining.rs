@@ -292,7 +292,7 @@ pub fn network_is_adopted() -> anyhow::Result<()> {
 }
 
 fn proxied(k: &Kubectl) -> anyhow::Result<()> {
-    k.run("create deployment web --image=docker.io/coracle/web:v1 --port=8080")?;
+    k.run("create deployment web --image=coracle.invalid/web:v1 --port=8080")?;
     k.run("expose deployment web --port=80 --target-port=8080")?;
     k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
     let pod = k.run("get pods -l app=web -o 'jsonpath={.items[0].metadata.name}'")?;

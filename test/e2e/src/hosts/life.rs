@@ -30,7 +30,7 @@ pub fn restarts() -> anyhow::Result<()> {
     explained(hosts(1, 1)?, |hosts| {
         step("nodes are Ready", || start(hosts, 1, ""))?;
         let k = hosts[0].kubectl()?;
-        k.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=6")?;
+        k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=6")?;
         k.run("wait --for=condition=Available deployment/web --timeout=90s")?;
         let before = containers(&k)?;
         ensure!(before.lines().count() == 6, "{before}");
@@ -93,7 +93,7 @@ spec:
   - {name: settings, configMap: {name: settings}}
   containers:
   - name: main
-    image: docker.io/coracle/web:v1
+    image: coracle.invalid/web:v1
     command:
     - sh
     - -c
@@ -158,7 +158,7 @@ spec:
   terminationGracePeriodSeconds: 30
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'trap \"sleep 2; exit 0\" TERM; while true; do sleep 0.2; done']
 ---
 apiVersion: v1
@@ -169,7 +169,7 @@ spec:
   priorityClassName: system-node-critical
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'trap \"exit 0\" TERM; while true; do sleep 0.2; done']
 ";
 

@@ -73,7 +73,7 @@ fn start(hosts: &mut [Host]) -> anyhow::Result<String> {
     }
     wait_nodes(&k, hosts, 2)?;
     for Host { name, .. } in &hosts[2..] {
-        let spec = format!("{{nodeName: {name}, containers: [{{name: web, image: 'docker.io/coracle/web:v1'}}]}}");
+        let spec = format!("{{nodeName: {name}, containers: [{{name: web, image: 'coracle.invalid/web:v1'}}]}}");
         k.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {spec}\n"))?;
     }
     k.run("wait --for=condition=Ready pods --all --timeout=90s")?;

@@ -20,7 +20,7 @@ pub fn a_server() -> anyhow::Result<()> {
     explained(hosts(3, 1)?, |hosts| {
         step("nodes are Ready", || start(hosts, 3, ""))?;
         let (first, k) = (hosts[0].kubectl()?, hosts[1].kubectl()?);
-        k.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=4")?;
+        k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=4")?;
         k.run("expose deployment web --port=80 --target-port=8080")?;
         k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
         first.run("create configmap before")?;
@@ -55,7 +55,7 @@ spec:
     spec:
       nodeName: agent-1
       containers:
-      - {name: main, image: 'docker.io/coracle/web:v1'}
+      - {name: main, image: 'coracle.invalid/web:v1'}
 ---
 apiVersion: v1
 kind: Service
@@ -103,7 +103,7 @@ fn writes_go_on(k: &Kubectl) -> anyhow::Result<()> {
 
 /// A new Deployment gets its pods, so the controllers and the scheduler work on another server.
 fn loops_go_on(k: &Kubectl) -> anyhow::Result<()> {
-    k.run("create deployment new --image=docker.io/coracle/web:v1 --replicas=3")?;
+    k.run("create deployment new --image=coracle.invalid/web:v1 --replicas=3")?;
     let line = "get pods -l app=new -o 'jsonpath={.items[*].spec.nodeName}'";
     k.until(LOOPS_LIMIT, line, |nodes| nodes.split_whitespace().count() == 3).map(drop)
 }

@@ -28,7 +28,7 @@ kind: Pod
 metadata: {name: stuck}
 spec:
   nodeSelector: {disk: fast}
-  containers: [{name: main, image: docker.io/coracle/web:v1}]
+  containers: [{name: main, image: coracle.invalid/web:v1}]
 ";
 
 /// Replaces systemd and runs the installed units. A server is ready when its API responds, an agent when its container

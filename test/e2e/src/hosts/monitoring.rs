@@ -63,7 +63,7 @@ pub fn alerts() -> anyhow::Result<()> {
         start(hosts, 3, "")?;
         let k = hosts[0].kubectl()?;
         let _prometheus = prometheus(&hosts[0], &k, &manifests)?;
-        k.run("run web --image=docker.io/coracle/web:v1")?;
+        k.run("run web --image=coracle.invalid/web:v1")?;
         step("all metrics have values", || {
             SERVED.into_iter().map(str::to_owned).chain(dashboard()?).try_for_each(has_value)
         })?;

@@ -40,7 +40,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 0
       nodeSelector: {kubernetes.io/hostname: agent-1}
-      containers: [{name: main, image: 'docker.io/coracle/web:v1'}]
+      containers: [{name: main, image: 'coracle.invalid/web:v1'}]
 ---
 apiVersion: v1
 kind: Service

@@ -60,7 +60,7 @@ fn restart_and_rotate(hosts: &mut [Host]) -> anyhow::Result<()> {
 fn refuse(k: &Kubectl) -> anyhow::Result<()> {
     let pod = r#"{"spec": {"nodeName": "server-1", "hostNetwork": true}}"#;
     k.run(&format!(
-        "run host --image=docker.io/coracle/web:v1 --annotations=coracle.io/failover=permit '--overrides={pod}'"
+        "run host --image=coracle.invalid/web:v1 --annotations=coracle.io/failover=permit '--overrides={pod}'"
     ))?;
     until_event(k, "host", "PermitRefused", "it needs a watchdog")?;
     k.run("wait --for=condition=Ready pod/host --timeout=60s")?;

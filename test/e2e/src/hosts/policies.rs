@@ -91,8 +91,8 @@ fn create_pods(k: &Kubectl) -> anyhow::Result<()> {
     k.run("create namespace dev")?;
     for (namespace, name, labels, host) in PODS {
         let container = match *name {
-            "web" => "{name: main, image: \"docker.io/coracle/web:v1\", ports: [{name: http, containerPort: 8080}]}",
-            _ => "{name: main, image: \"docker.io/coracle/busybox:test\", command: [sleep, \"10000\"]}",
+            "web" => "{name: main, image: \"coracle.invalid/web:v1\", ports: [{name: http, containerPort: 8080}]}",
+            _ => "{name: main, image: \"coracle.invalid/busybox:test\", command: [sleep, \"10000\"]}",
         };
         k.apply(&format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: {namespace}, labels: {{{labels}}}}}\nspec:\n  \
@@ -181,7 +181,7 @@ fn cluster_policies(k: &Kubectl) -> anyhow::Result<()> {
 
 /// Policies judge the gateway's requests alike for pods on its own node and on others, while kubelets reach their pods.
 fn gateway(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
-    k.run(r#"-n prod run far --image=docker.io/coracle/web:v1 --overrides '{"spec":{"nodeName":"agent-1"}}'"#)?;
+    k.run(r#"-n prod run far --image=coracle.invalid/web:v1 --overrides '{"spec":{"nodeName":"agent-1"}}'"#)?;
     k.run("-n prod expose pod far --port=80 --target-port=8080")?;
     k.run("-n prod create ingress both --rule=web/*=web:80 --rule=far/*=far:80")?;
     let from = |namespace: &str| {
@@ -245,7 +245,7 @@ fn before_the_first_container(k: &Kubectl) -> anyhow::Result<()> {
     k.apply(&format!(
         "apiVersion: batch/v1\nkind: Job\nmetadata: {{name: eager, namespace: prod}}\nspec:\n  completions: {count}\n  \
          parallelism: 10\n  backoffLimit: 0\n  template:\n    metadata: {{labels: {{app: eager}}}}\n    spec:\n      \
-         restartPolicy: Never\n      containers:\n      - name: main\n        image: docker.io/coracle/busybox:test\n        \
+         restartPolicy: Never\n      containers:\n      - name: main\n        image: coracle.invalid/busybox:test\n        \
          command: [sh, -c, \"! timeout 1 wget -q -O - http://{web}:8080/hostname\"]\n"
     ))?;
     k.run(&format!("-n prod wait --for=condition=Complete job/eager --timeout={}s", 60 + count))?;
@@ -260,7 +260,7 @@ fn restarted(hosts: &mut [Host], k: &Kubectl) -> anyhow::Result<()> {
     k.apply(&format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: restless, namespace: prod, labels: {{app: restless}}}}\nspec:\n  \
          nodeName: agent-1\n  terminationGracePeriodSeconds: 0\n  containers:\n  - name: main\n    \
-         image: docker.io/coracle/busybox:test\n    command:\n    - sh\n    - -c\n    - |\n      while sleep 0.05; do \
+         image: coracle.invalid/busybox:test\n    command:\n    - sh\n    - -c\n    - |\n      while sleep 0.05; do \
          timeout 0.2 wget -q -O - http://{web}:8080/hostname && echo open || echo closed; done\n"
     ))?;
     let attempts = |k: &Kubectl| -> anyhow::Result<usize> {

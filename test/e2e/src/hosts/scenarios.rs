@@ -137,7 +137,7 @@ fn apart() -> anyhow::Result<()> {
         for number in 0..2 {
             let k = hosts[number].kubectl()?;
             wait_nodes(&k, &mut hosts[number..=number], 1)?;
-            k.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=2")?;
+            k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=2")?;
         }
         for host in hosts.iter() {
             let k = host.kubectl()?;

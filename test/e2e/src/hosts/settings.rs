@@ -77,7 +77,7 @@ pub fn take_effect() -> anyhow::Result<()> {
         start(hosts, 1, "")?;
         let k = hosts[0].kubectl()?;
         k.run("cordon agent-1")?;
-        k.run("run old --image=docker.io/coracle/web:v1 --expose --port=8080")?;
+        k.run("run old --image=coracle.invalid/web:v1 --expose --port=8080")?;
         k.run("wait --for=condition=Ready pod/old --timeout=60s")?;
         step("new settings restart no pod", || reconfigure(&k, hosts))?;
         step("manifests are applied", || manifests(&k, &hosts[0]))?;
@@ -140,7 +140,7 @@ fn manifests(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
 
 /// Starts a pod with these additions to its spec and its container.
 fn sleeper(k: &Kubectl, name: &str, mut spec: Value, mut container: Value) -> anyhow::Result<()> {
-    (container["name"], container["image"]) = ("main".into(), "docker.io/coracle/busybox:test".into());
+    (container["name"], container["image"]) = ("main".into(), "coracle.invalid/busybox:test".into());
     if container["command"].is_null() {
         container["command"] = json!(["sleep", "3600"]);
     }

@@ -36,7 +36,7 @@ spec:
           - {weight: 100, preference: {matchFields: [{key: metadata.name, operator: In, values: [FIRST]}]}}
           - {weight: 40, preference: {matchFields: [{key: metadata.name, operator: In, values: [agent-1]}]}}
       containers:
-      - {name: main, image: 'docker.io/coracle/web:v1'}
+      - {name: main, image: 'coracle.invalid/web:v1'}
 ";
 
 /// Starts a Deployment with one pod on this node, and returns the pod's name.

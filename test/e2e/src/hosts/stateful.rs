@@ -23,7 +23,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 1
       containers:
-      - {name: main, image: 'docker.io/coracle/web:v1'}
+      - {name: main, image: 'coracle.invalid/web:v1'}
 ";
 
 /// Waits until the pods of exactly these workloads have processes on the host.

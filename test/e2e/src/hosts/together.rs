@@ -25,7 +25,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 0
       containers:
-      - {name: main, image: 'docker.io/coracle/web:v1'}
+      - {name: main, image: 'coracle.invalid/web:v1'}
 ---
 apiVersion: v1
 kind: Service
@@ -234,7 +234,7 @@ fn both_families_are_reached(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> 
 fn local_traffic_stays(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     let (here, there) = (&hosts[hosts.len() - 1], &hosts[hosts.len() - 2]);
     let node = format!(r#"{{"spec":{{"nodeName":"{}","terminationGracePeriodSeconds":0}}}}"#, here.name);
-    k.run(&format!("run only --image=docker.io/coracle/web:v1 --labels=app=only --overrides='{node}'"))?;
+    k.run(&format!("run only --image=coracle.invalid/web:v1 --labels=app=only --overrides='{node}'"))?;
     k.run("wait --for=condition=Ready pod/only --timeout=60s")?;
     let seen = eventually(LIMIT, || asker(there, &format!("http://{}/client", at(&here.address, 30_081))))?;
     ensure!(seen == there.address, "the pod sees {seen:?}, not {}", there.address);

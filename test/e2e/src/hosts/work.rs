@@ -28,7 +28,7 @@ spec:
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 3}
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 3}
       containers:
-      - {name: main, image: 'docker.io/coracle/web:v1'}
+      - {name: main, image: 'coracle.invalid/web:v1'}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

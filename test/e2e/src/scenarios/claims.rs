@@ -66,7 +66,7 @@ spec:
   volumes: [{{name: data, {volume}}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, '{script}; exec sleep 3600']
     volumeMounts: [{{name: data, mountPath: /data}}]
 "

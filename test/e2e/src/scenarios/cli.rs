@@ -81,7 +81,7 @@ fn watches(k: &Kubectl) -> anyhow::Result<()> {
 pub fn describes_and_explains(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "explain", |cluster| {
         let k = &cluster.kubectl;
-        k.run("-n explain run one --image=docker.io/coracle/busybox:test --command -- sleep 3600")?;
+        k.run("-n explain run one --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
         k.run("-n explain wait --for=condition=Ready pod/one --timeout=60s")?;
         let pod = k.run("-n explain describe pod one")?;
         for text in ["Node:             node-1/", "State:          Running", "Scheduled", "Started", "QoS Class:"] {
@@ -119,11 +119,11 @@ pub fn describes_and_explains(cluster: &mut Cluster) -> anyhow::Result<()> {
 pub fn namespace_deletion(cluster: &mut Cluster) -> anyhow::Result<()> {
     let k = &cluster.kubectl;
     k.run("create namespace doomed")?;
-    k.run("-n doomed create deployment idle --image=docker.io/coracle/web:v1 --replicas=2")?;
+    k.run("-n doomed create deployment idle --image=coracle.invalid/web:v1 --replicas=2")?;
     k.run("-n doomed create configmap settings --from-literal=a=b")?;
     k.run("-n doomed wait --for=condition=Available deployment/idle --timeout=60s")?;
     // Its pod has a finalizer, which the Job controller must remove while the Job still exists.
-    k.run("-n doomed create job busy --image=docker.io/coracle/web:v1")?;
+    k.run("-n doomed create job busy --image=coracle.invalid/web:v1")?;
     k.run("-n doomed wait --for=jsonpath={.status.ready}=1 job/busy --timeout=60s")?;
     k.run("delete namespace doomed --timeout=90s")?;
     let gone = k.refused("get namespace doomed")?;

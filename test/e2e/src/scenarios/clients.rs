@@ -18,7 +18,7 @@ use crate::kube_clients::kube_client;
 pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "clients", |cluster| {
         let k = &cluster.kubectl;
-        k.run("-n clients run shell --image=docker.io/coracle/busybox:test --command -- sleep 3600")?;
+        k.run("-n clients run shell --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
         k.run("-n clients wait --for=condition=Ready pod/shell --timeout=60s")?;
         let runtime = tokio::runtime::Runtime::new()?;
         runtime.block_on(kube_rs(&cluster.kubeconfig)).context("kube-rs")?;

@@ -81,7 +81,7 @@ spec:
       - {downwardAPI: {items: [{path: labels, fieldRef: {fieldPath: metadata.labels}}]}}
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sleep, '3600']
     resources: {requests: {cpu: 250m}, limits: {memory: 64Mi}}
     env:
@@ -102,8 +102,8 @@ pub fn quota_and_limits(cluster: &mut Cluster) -> anyhow::Result<()> {
         let k = &cluster.kubectl;
         k.run("-n quota create quota small --hard=pods=1,configmaps=3")?;
         k.until(LIMIT, "-n quota get quota small -o 'jsonpath={.status.hard.pods}'", |text| text == "1")?;
-        k.run("-n quota run one --image=docker.io/coracle/busybox:test -- sleep 3600")?;
-        let refused = k.refused("-n quota run two --image=docker.io/coracle/busybox:test -- sleep 3600")?;
+        k.run("-n quota run one --image=coracle.invalid/busybox:test -- sleep 3600")?;
+        let refused = k.refused("-n quota run two --image=coracle.invalid/busybox:test -- sleep 3600")?;
         let expected =
             "pods \"two\" is forbidden: exceeded quota: small, requested: pods=1, used: pods=1, limited: pods=1";
         ensure!(refused.contains(expected), "{refused}");
@@ -117,7 +117,7 @@ metadata: {name: defaults, namespace: quota}
 spec: {limits: [{type: Container, default: {cpu: 200m}, max: {cpu: '1'}}]}
 ",
         )?;
-        k.run("-n quota run three --image=docker.io/coracle/busybox:test -- sleep 3600")?;
+        k.run("-n quota run three --image=coracle.invalid/busybox:test -- sleep 3600")?;
         let limits = k.run("-n quota get pod three -o 'jsonpath={.spec.containers[0].resources.limits.cpu}'")?;
         ensure!(limits == "200m", "the default limit is {limits:?}");
         Ok(())

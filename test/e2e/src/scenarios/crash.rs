@@ -24,7 +24,7 @@ type Acknowledged = Arc<Mutex<BTreeMap<String, u64>>>;
 pub fn twenty_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "crash", |cluster| {
         let k = cluster.kubectl.clone();
-        k.run("-n crash run steady --image=docker.io/coracle/busybox:test --command -- sleep 36000")?;
+        k.run("-n crash run steady --image=coracle.invalid/busybox:test --command -- sleep 36000")?;
         k.run("-n crash wait --for=condition=Ready pod/steady --timeout=60s")?;
         let identity = "-n crash get pod steady -o 'jsonpath={.status.containerStatuses[0].containerID} {.status.containerStatuses[0].restartCount}'";
         let before = k.run(identity)?;

@@ -25,7 +25,7 @@ spec:
   terminationGracePeriodSeconds: 0
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sleep, '3600']
     resources: {{limits: {{example.com/sample: {count}}}}}
 "

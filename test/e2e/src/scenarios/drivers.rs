@@ -156,7 +156,7 @@ spec:
   volumes: [{{name: data, {volume}}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, '{script}; exec sleep 3600']
     {place}
 "

@@ -82,7 +82,7 @@ spec:
 
 fn use_gateway(k: &Kubectl) -> anyhow::Result<()> {
     for name in ["blue", "green"] {
-        k.run(&format!("-n gateway create deployment {name} --image=docker.io/coracle/web:v1"))?;
+        k.run(&format!("-n gateway create deployment {name} --image=coracle.invalid/web:v1"))?;
         k.run(&format!("-n gateway expose deployment {name} --port=80 --target-port=8080"))?;
         k.run(&format!("-n gateway rollout status deployment/{name} --timeout=60s"))?;
     }

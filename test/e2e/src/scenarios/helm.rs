@@ -49,10 +49,10 @@ impl Helm {
         // The chart's test uses an image that does not exist here.
         let test = self.dir.join("web/templates/tests/test-connection.yaml");
         let text = std::fs::read_to_string(&test)?;
-        std::fs::write(&test, text.replace("image: busybox", "image: docker.io/coracle/busybox:test"))?;
+        std::fs::write(&test, text.replace("image: busybox", "image: coracle.invalid/busybox:test"))?;
         let values = "
 replicaCount: 2
-image: {repository: docker.io/coracle/web, tag: v1}
+image: {repository: coracle.invalid/web, tag: v1}
 service: {port: 8080}
 ";
         std::fs::write(self.dir.join("ours.yaml"), values)?;
@@ -66,7 +66,7 @@ pub fn life(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "helm", |cluster| {
         let k = &cluster.kubectl;
         let images = "-n helm get pods -l app.kubernetes.io/name=web --field-selector=status.phase=Running -o 'jsonpath={.items[*].spec.containers[0].image}'";
-        let on = |version: &str| format!("docker.io/coracle/web:{version} docker.io/coracle/web:{version}");
+        let on = |version: &str| format!("coracle.invalid/web:{version} coracle.invalid/web:{version}");
 
         helm.run("install one web --values ours.yaml --wait --timeout 90s")?;
         let ready = k.run("-n helm get deployment one-web -o 'jsonpath={.status.readyReplicas}'")?;
@@ -97,7 +97,7 @@ fn reads(helm: &Helm) -> anyhow::Result<()> {
     let list = helm.json("list")?;
     ensure!(list[0]["name"] == "one" && list[0]["status"] == "deployed", "{list}");
     let manifest = helm.run("get manifest one")?;
-    ensure!(manifest.contains("kind: Deployment") && manifest.contains("docker.io/coracle/web:v1"), "{manifest}");
+    ensure!(manifest.contains("kind: Deployment") && manifest.contains("coracle.invalid/web:v1"), "{manifest}");
     let values = helm.json("get values one")?;
     ensure!(values["replicaCount"] == 2, "{values}");
     ensure!(helm.run("get notes one")?.contains("NOTES"), "no notes");

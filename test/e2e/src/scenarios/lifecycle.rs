@@ -21,12 +21,12 @@ spec:
   terminationGracePeriodSeconds: 1
   containers:
   - name: web
-    image: docker.io/coracle/web:v1
+    image: coracle.invalid/web:v1
     startupProbe: {httpGet: {path: /startupz, port: 8080}, periodSeconds: 1, failureThreshold: 30}
     livenessProbe: {httpGet: {path: /livez, port: 8080}, periodSeconds: 1, failureThreshold: 2}
     readinessProbe: {grpc: {port: 8080}, periodSeconds: 1, failureThreshold: 1}
   - name: shell
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'touch /tmp/ok; exec sleep 3600']
     readinessProbe: {exec: {command: [cat, /tmp/ok]}, periodSeconds: 1}
     livenessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
@@ -71,22 +71,22 @@ spec:
   volumes: [{name: log, emptyDir: {}}]
   initContainers:
   - name: first
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'echo first >> /log/order']
     volumeMounts: [{name: log, mountPath: /log}]
   - name: sidecar
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     restartPolicy: Always
     command: [sh, -c, 'echo sidecar >> /log/order; trap \"echo sidecar-end >> /log/order; exit 0\" TERM; while true; do sleep 0.1; done']
     startupProbe: {exec: {command: [grep, sidecar, /log/order]}, periodSeconds: 1}
     volumeMounts: [{name: log, mountPath: /log}]
   - name: second
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'echo second >> /log/order']
     volumeMounts: [{name: log, mountPath: /log}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'echo main >> /log/order; cat /log/order']
     volumeMounts: [{name: log, mountPath: /log}]
 ",
@@ -103,9 +103,9 @@ metadata: {name: plain, namespace: order}
 spec:
   terminationGracePeriodSeconds: 0
   initContainers:
-  - {name: sidecar, image: 'docker.io/coracle/busybox:test', restartPolicy: Always, command: [sleep, '3600']}
+  - {name: sidecar, image: 'coracle.invalid/busybox:test', restartPolicy: Always, command: [sleep, '3600']}
   containers:
-  - {name: main, image: 'docker.io/coracle/busybox:test', command: [sleep, '3600']}
+  - {name: main, image: 'coracle.invalid/busybox:test', command: [sleep, '3600']}
 ",
         )?;
         k.run("-n order wait --for=condition=Ready pod/plain --timeout=20s")?;
@@ -123,7 +123,7 @@ kind: Pod
 metadata: {name: crash, namespace: restarts}
 spec:
   containers:
-  - {name: main, image: 'docker.io/coracle/busybox:test', command: [sh, -c, 'echo going down > /dev/termination-log; exit 3']}
+  - {name: main, image: 'coracle.invalid/busybox:test', command: [sh, -c, 'echo going down > /dev/termination-log; exit 3']}
 ---
 apiVersion: v1
 kind: Pod
@@ -133,7 +133,7 @@ spec:
   volumes: [{name: state, emptyDir: {}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'test -e /state/second || { touch /state/second; exit 1; }']
     volumeMounts: [{name: state, mountPath: /state}]
 ---
@@ -145,7 +145,7 @@ spec:
   volumes: [{name: state, hostPath: {path: /run/e2e-hooks, type: DirectoryOrCreate}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sleep, '3600']
     volumeMounts: [{name: state, mountPath: /state}]
     lifecycle:
@@ -182,7 +182,7 @@ spec:
   template:
     spec:
       restartPolicy: Never
-      containers: [{name: main, image: 'docker.io/coracle/busybox:test', command: [sh, -c, 'echo index $JOB_COMPLETION_INDEX']}]
+      containers: [{name: main, image: 'coracle.invalid/busybox:test', command: [sh, -c, 'echo index $JOB_COMPLETION_INDEX']}]
 ---
 apiVersion: batch/v1
 kind: Job
@@ -192,7 +192,7 @@ spec:
   template:
     spec:
       restartPolicy: Never
-      containers: [{name: main, image: 'docker.io/coracle/busybox:test', command: ['false']}]
+      containers: [{name: main, image: 'coracle.invalid/busybox:test', command: ['false']}]
 ",
         )?;
         k.run("-n jobs wait --for=condition=Complete job/good --timeout=60s")?;

@@ -113,7 +113,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 0
       containers:
-      - {name: main, image: 'docker.io/coracle/busybox:test', command: [sleep, '3600']}
+      - {name: main, image: 'coracle.invalid/busybox:test', command: [sleep, '3600']}
 ";
 
 /// Creates a namespace, runs the scenario in it, and always removes the namespace.

@@ -23,7 +23,7 @@ spec:
   - {name: authority, configMap: {name: kube-root-ca.crt}}
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -ec, 'until grep -q red /app/colour; do sleep 0.1; done; touch /data/x /app/cache/x; test -s /app/ca']
     volumeMounts:
     - {name: data, mountPath: /data, subPath: db}

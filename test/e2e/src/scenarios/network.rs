@@ -21,7 +21,7 @@ metadata: {name: client, namespace: default}
 spec:
   terminationGracePeriodSeconds: 0
   containers:
-  - {name: main, image: 'docker.io/coracle/web:v1', env: [{name: WEB_LISTEN, value: '9090'}]}
+  - {name: main, image: 'coracle.invalid/web:v1', env: [{name: WEB_LISTEN, value: '9090'}]}
 ";
 
 /// Runs a command in the client pod until its output is as expected.
@@ -32,7 +32,7 @@ fn in_pod(k: &Kubectl, command: &str, good: impl Fn(&str) -> bool) -> anyhow::Re
 pub fn names(cluster: &mut Cluster) -> anyhow::Result<()> {
     let k = cluster.kubectl.clone();
     k.apply(CLIENT)?;
-    k.run("create deployment web --image=docker.io/coracle/web:v1 --replicas=2")?;
+    k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=2")?;
     k.run("expose deployment web --port=80 --target-port=8080")?;
     k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
     k.run("wait --for=condition=Ready pod/client --timeout=60s")?;
@@ -102,7 +102,7 @@ fn host_reaches(k: &Kubectl, cluster_ip: &str) -> anyhow::Result<()> {
 pub fn affinity_and_headless(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "affinity", |cluster| {
         let k = &cluster.kubectl;
-        k.run("-n affinity create deployment web --image=docker.io/coracle/web:v1 --replicas=3")?;
+        k.run("-n affinity create deployment web --image=coracle.invalid/web:v1 --replicas=3")?;
         k.run("-n affinity expose deployment web --port=80 --target-port=8080 --type=NodePort --session-affinity=ClientIP")?;
         k.run("-n affinity expose deployment web --name=direct --port=80 --target-port=8080 --cluster-ip=None")?;
         k.run("-n affinity wait --for=condition=Available deployment/web --timeout=60s")?;
@@ -113,7 +113,7 @@ pub fn affinity_and_headless(cluster: &mut Cluster) -> anyhow::Result<()> {
             ensure!(ask()? == first, "affinity did not hold");
         }
         let addresses = k.run("-n affinity get pods -l app=web -o 'jsonpath={.items[*].status.podIP}'")?;
-        k.run("-n affinity run client --image=docker.io/coracle/busybox:test --command -- sleep 3600")?;
+        k.run("-n affinity run client --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
         k.run("-n affinity wait --for=condition=Ready pod/client --timeout=60s")?;
         k.until(LIMIT, "-n affinity exec client -- nslookup direct.affinity.svc.cluster.local", |text| {
             addresses.split(' ').all(|address| text.contains(address))

@@ -21,7 +21,7 @@ metadata: {name: group, namespace: users}
 spec:
   restartPolicy: Never
   securityContext: {runAsGroup: 2000}
-  containers: [{name: main, image: 'docker.io/coracle/busybox:test', command: [id]}]
+  containers: [{name: main, image: 'coracle.invalid/busybox:test', command: [id]}]
 ---
 apiVersion: v1
 kind: Pod
@@ -32,7 +32,7 @@ spec:
   volumes: [{name: scratch, emptyDir: {}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'cat /proc/self/uid_map; touch /scratch/file; stat -c owner=%u /scratch/file /etc/hosts']
     volumeMounts: [{name: scratch, mountPath: /scratch}]
 ",
@@ -73,7 +73,7 @@ spec:
   volumes: [{name: scratch, emptyDir: {sizeLimit: 1Mi}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'dd if=/dev/zero of=/scratch/file bs=1M count=3; exec sleep 3600']
     volumeMounts: [{name: scratch, mountPath: /scratch}]
 ---
@@ -83,7 +83,7 @@ metadata: {name: layer, namespace: disk}
 spec:
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'dd if=/dev/zero of=/file bs=1M count=3; exec sleep 3600']
     resources: {limits: {ephemeral-storage: 1Mi}}
 ---
@@ -94,7 +94,7 @@ spec:
   volumes: [{name: scratch, emptyDir: {sizeLimit: 9Mi}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'dd if=/dev/zero of=/scratch/file bs=1M count=3; exec sleep 3600']
     resources: {limits: {ephemeral-storage: 9Mi}}
     volumeMounts: [{name: scratch, mountPath: /scratch}]
@@ -117,12 +117,12 @@ spec:
 pub fn metrics(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "metrics", |cluster| {
         let k = &cluster.kubectl;
-        k.run("-n metrics run steady --image=docker.io/coracle/busybox:test --command -- sleep 3600")?;
+        k.run("-n metrics run steady --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
         k.run("-n metrics wait --for=condition=Ready pod/steady --timeout=60s")?;
         // The path that kube-prometheus uses.
         let wanted = |line: &&str| {
             line.starts_with("container_memory_working_set_bytes{container=\"steady\"")
-                && line.contains(",image=\"docker.io/coracle/busybox:test\",")
+                && line.contains(",image=\"coracle.invalid/busybox:test\",")
         };
         let all = "get --raw /api/v1/nodes/node-1/proxy/metrics/cadvisor";
         let all = k.until(LIMIT, all, |text| text.lines().any(|line| wanted(&line)))?;
@@ -147,7 +147,7 @@ spec:
   terminationGracePeriodSeconds: 0
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'until [ -e /tmp/end ]; do sleep 0.1; done']
 ",
         )?;

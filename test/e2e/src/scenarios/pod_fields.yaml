@@ -5,7 +5,7 @@ spec:
   restartPolicy: Never
   resources: {limits: {memory: 64Mi, cpu: 500m}}
   containers:
-  - {name: main, image: "docker.io/coracle/busybox:test", command: [dd, if=/dev/zero, of=/dev/null, bs=200M, count=1]}
+  - {name: main, image: "coracle.invalid/busybox:test", command: [dd, if=/dev/zero, of=/dev/null, bs=200M, count=1]}
 ---
 apiVersion: v1
 kind: Pod
@@ -15,16 +15,16 @@ spec:
   volumes: [{name: scratch, emptyDir: {}}]
   initContainers:
   - name: count
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'echo >>/scratch/rounds; echo "ROUND=''$(wc -l </scratch/rounds)''" >/scratch/env']
     volumeMounts: [{name: scratch, mountPath: /scratch}]
   containers:
   - name: idle
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'test $ROUND = 2 || sleep 999']
     env: [{name: ROUND, valueFrom: {fileKeyRef: {volumeName: scratch, path: env, key: ROUND}}}]
   - name: trigger
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'test $ROUND = 2 || exit 7']
     env: [{name: ROUND, valueFrom: {fileKeyRef: {volumeName: scratch, path: env, key: ROUND}}}]
     restartPolicy: Never
@@ -37,11 +37,11 @@ spec:
   terminationGracePeriodSeconds: 300
   containers:
   - name: variable
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, "touch /ready; trap 'rm /ready' TERM; while :; do sleep 1; done"]
     env: [{name: FILE, value: /ready}]
     readinessProbe: {exec: {command: [test, -e, $(FILE)]}, periodSeconds: 1, timeoutSeconds: 10, failureThreshold: 1}
   - name: space
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, "touch '/a b'; exec httpd -f -h /"]
     readinessProbe: {httpGet: {port: 80, path: /a b}, periodSeconds: 1, timeoutSeconds: 10}

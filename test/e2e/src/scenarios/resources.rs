@@ -26,7 +26,7 @@ spec:
   resourceClaims: [{{name: sample, {source}}}]
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'trap exit TERM; while :; do sleep 1; done']
     resources: {{claims: [{{name: sample}}]}}
 "

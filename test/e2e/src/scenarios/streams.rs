@@ -18,7 +18,7 @@ spec:
   terminationGracePeriodSeconds: 1
   containers:
   - name: main
-    image: docker.io/coracle/busybox:test
+    image: coracle.invalid/busybox:test
     command: [sh, -c, 'i=0; while true; do echo line $i; i=$((i+1)); sleep 0.2; done']
 ---
 apiVersion: v1
@@ -27,7 +27,7 @@ metadata: {name: web, namespace: streams}
 spec:
   terminationGracePeriodSeconds: 1
   containers:
-  - {name: web, image: 'docker.io/coracle/web:v1'}
+  - {name: web, image: 'coracle.invalid/web:v1'}
 ---
 apiVersion: v1
 kind: Pod
@@ -35,7 +35,7 @@ metadata: {name: echo, namespace: streams}
 spec:
   terminationGracePeriodSeconds: 1
   containers:
-  - {name: main, image: 'docker.io/coracle/busybox:test', command: [cat], stdin: true, stdinOnce: true}
+  - {name: main, image: 'coracle.invalid/busybox:test', command: [cat], stdin: true, stdinOnce: true}
 ";
 
 pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {

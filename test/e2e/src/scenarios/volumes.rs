@@ -154,7 +154,7 @@ fn unreachable_target(k: &Kubectl) -> anyhow::Result<()> {
 pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "images", |cluster| {
         let k = &cluster.kubectl;
-        let image = "image: {reference: 'docker.io/coracle/busybox:test', pullPolicy: IfNotPresent}";
+        let image = "image: {reference: 'coracle.invalid/busybox:test', pullPolicy: IfNotPresent}";
         k.apply(&pod("images", "whole", image, "true"))?;
         let runtime = k.run("get node node-1 -o 'jsonpath={.status.nodeInfo.containerRuntimeVersion}'")?;
         let version = runtime.strip_prefix("containerd://").context("the runtime is another one")?;

@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 pub fn deployment(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "web", |cluster| {
         let k = &cluster.kubectl;
-        k.run("-n web create deployment web --image=docker.io/coracle/web:v1 --replicas=3")?;
+        k.run("-n web create deployment web --image=coracle.invalid/web:v1 --replicas=3")?;
         let status = k.run("-n web rollout status deployment/web --timeout=60s")?;
         ensure!(status.contains("successfully rolled out"), "rollout status said {status:?}");
 
@@ -45,16 +45,16 @@ pub fn deployment(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 fn roll(cluster: &Cluster) -> anyhow::Result<()> {
     let k = &cluster.kubectl;
-    k.run("-n web set image deployment/web web=docker.io/coracle/web:v2")?;
+    k.run("-n web set image deployment/web web=coracle.invalid/web:v2")?;
     k.run("-n web rollout status deployment/web --timeout=60s")?;
     let images = "-n web get pods -o 'jsonpath={.items[*].spec.containers[0].image}'";
-    k.until(LIMIT, images, |text| text == "docker.io/coracle/web:v2 docker.io/coracle/web:v2")?;
+    k.until(LIMIT, images, |text| text == "coracle.invalid/web:v2 coracle.invalid/web:v2")?;
     let history = k.run("-n web rollout history deployment/web")?;
     ensure!(history.lines().filter(|l| l.starts_with(['1', '2'])).count() == 2, "two revisions, not {history}");
 
     k.run("-n web rollout undo deployment/web")?;
     k.run("-n web rollout status deployment/web --timeout=60s")?;
-    k.until(LIMIT, images, |text| text == "docker.io/coracle/web:v1 docker.io/coracle/web:v1")?;
+    k.until(LIMIT, images, |text| text == "coracle.invalid/web:v1 coracle.invalid/web:v1")?;
     k.run("-n web rollout restart deployment/web")?;
     k.run("-n web rollout status deployment/web --timeout=60s")?;
     Ok(())

@@ -69,7 +69,7 @@ pub async fn answer(steps: &[&str], review: &Value) -> Answer {
             }
             ["init-container", rest @ ..] => {
                 let container =
-                    json!({ "name": "added", "image": "docker.io/coracle/busybox:test", "command": ["true"] });
+                    json!({ "name": "added", "image": "coracle.invalid/busybox:test", "command": ["true"] });
                 patch.push(json!({ "op": "add", "path": "/spec/initContainers", "value": [container] }));
                 rest
             }

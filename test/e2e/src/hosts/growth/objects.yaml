@@ -32,7 +32,7 @@ spec:
   selector: {matchLabels: {app: web}}
   template:
     metadata: {labels: {app: web}}
-    spec: {containers: [{name: main, image: 'docker.io/coracle/web:v1'}]}
+    spec: {containers: [{name: main, image: 'coracle.invalid/web:v1'}]}
 ---
 apiVersion: v1
 kind: Service
