@@ -131,7 +131,7 @@ class Run:
 
     def test_sparse(self) -> None:
         for kind, request in sparse.requests(f"sparse-{self.seed}"):
-            self.compare("sparse", {"kind": kind, "request": request}, " ".join(request[:2]), self.both(*request))
+            self.compare("sparse", {"kind": kind, "request": repr(request)}, " ".join(request[:2]), self.both(*request))
 
     def test_stored(self, collection: str, document: Json, changes: list[Change], chance: random.Random) -> None:
         path = f"{collection}/{document['metadata']['name']}"

@@ -41,5 +41,9 @@ def requests(name: str) -> Iterator[tuple[str, tuple]]:
         attributes = {"nonResourceAttributes" if "path" in question else "resourceAttributes": {"verb": "get", **question}}
         yield "SubjectAccessReview", ("POST", f"{REVIEWS}/subjectaccessreviews", {"spec": {"user": name, **attributes}})
     yield from (("other", tuple(request)) for request in cases["others"])
+    # A Secret "a" whose stringData, and a ConfigMap "a" whose data, are not UTF-8.
+    for plural, tag in (("secrets", b"\x22"), ("configmaps", b"\x12")):
+        body = b"k8s\0\x12\x0e\x0a\x03\x0a\x01a" + tag + b"\x07\x0a\x01a\x12\x02\xe2\x82"
+        yield "other", ("POST", f"/api/v1/namespaces/{name}/{plural}?dryRun=All", body, protobuf.MEDIA_TYPE)
     for case in reversed(cases["objects"]):
         yield case["kind"], ("DELETE", f"{case['at']}/{name}?propagationPolicy=Background")

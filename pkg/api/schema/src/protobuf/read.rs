@@ -59,6 +59,10 @@ fn message(type_: Type, prefix: &[u8], bytes: &[u8], object: &mut Map<String, Va
         let here = |f: &Field| f.wire().strip_prefix(prefix).is_some_and(|rest| rest.first() == Some(&number));
         let Some(found) = type_.fields().find(here) else { continue };
         match (&found.wire()[prefix.len()..], wire) {
+            // Programs put random bytes into a Secret's `stringData`. They must reach `data` unchanged.
+            ([_], Wire::Bytes(entry)) if found.name() == "stringData" && has_binary_value(entry) => {
+                set(type_.field("data").unwrap_or(found), wire, object, depth)?;
+            }
             ([_], wire) => set(found, wire, object, depth)?,
             (_, Wire::Bytes(inner)) => message(type_, &found.wire()[..=prefix.len()], inner, object, depth.below())?,
             _ => {}
@@ -167,7 +171,7 @@ fn value(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
         // Negative numbers are sign-extended to 64 bits on the wire.
         (Base::Int32 | Base::Int64, Wire::Varint(number)) => Value::from(number.cast_signed()),
         (Base::Double, Wire::Fixed64(bytes)) => number(f64::from_le_bytes(bytes)),
-        (Base::String, Wire::Bytes(bytes)) => Value::String(utf8(bytes)?),
+        (Base::String, Wire::Bytes(bytes)) => Value::String(go_string(bytes)),
         (Base::Bytes, Wire::Bytes(bytes)) => Value::String(STANDARD.encode(bytes)),
         (Base::Quantity, Wire::Bytes(bytes)) => Value::String(utf8(field_one(bytes)?)?),
         (Base::Time, Wire::Bytes(bytes)) => instant(bytes, time::format)?,
@@ -183,6 +187,22 @@ fn value(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
         },
         _ => return Err(wrong(field, wire)),
     })
+}
+
+/// A string of Go may hold any bytes, such as a message that was cut inside a character. Go's JSON has a replacement
+/// character for each invalid byte.
+fn go_string(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    text
+}
+
+/// Whether the value of a map's entry is not UTF-8.
+fn has_binary_value(entry: &[u8]) -> bool {
+    Parts(entry).map_while(Result::ok).any(|part| matches!(part, (2, Wire::Bytes(value)) if utf8(value).is_err()))
 }
 
 pub fn utf8(bytes: &[u8]) -> Result<String> {

@@ -113,7 +113,7 @@ fn what_is_no_message_is_refused_in_upstreams_words() {
     ] {
         assert_eq!(error(body), Err(text.to_owned()), "{body:?}");
     }
-    assert_eq!(read("v1", "ConfigMap", &field(1, &field(1, b"\xff"))), Err(ProtobufError::Utf8));
+    assert_eq!(read("v1", "ConfigMap", &field(2, &field(1, b"\xff"))), Err(ProtobufError::Utf8));
     let wrong = read("v1", "Pod", &field(2, &field(4, b"x"))).map_err(|error| error.to_string());
     assert_eq!(wrong, Err("proto: wrong wireType = 2 for field TerminationGracePeriodSeconds".to_owned()));
     let (named, _) = decode(&envelope("v1", "Pod", b"\x0a\x7f"), &expected).unwrap_err();
@@ -233,4 +233,12 @@ fn any_bytes_end_in_an_object_or_an_error() {
         }
         let _ = decode(&body, &GroupVersionKind::new("", "v1", "Pod"));
     }
+}
+
+#[test]
+fn strings_may_hold_any_bytes() {
+    let entry = |number, value: &[u8]| field(number, &[field(1, b"a"), field(2, value)].concat());
+    let secret = read("v1", "Secret", &[entry(2, b"old"), entry(4, b"\xff\x00")].concat()).unwrap();
+    assert_eq!((&secret["data"], secret.get("stringData")), (&json!({"a": "/wA="}), None));
+    assert_eq!(read("v1", "ConfigMap", &entry(2, b"1\xe2\x82")).unwrap()["data"]["a"], "1\u{fffd}\u{fffd}");
 }
