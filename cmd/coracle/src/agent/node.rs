@@ -76,10 +76,8 @@ impl CheckedNode {
         if (!node.is_disabled("proxy") || options.flannel_backend() != "none") && !is_installed("nft") {
             bail!("nft is not on PATH; install it (apt-get install nftables)");
         }
-        for finding in cgroups::check(cgroups::ROOT.as_ref()) {
-            if let Some(remedy) = finding.remedy.filter(|_| finding.needed) {
-                bail!("no container can start without {}: {remedy}", finding.what);
-            }
+        if let Some(missing) = cgroups::fatal(cgroups::ROOT.as_ref()) {
+            bail!("no container can start without {}: {}", missing.what, missing.remedy.unwrap_or_default());
         }
         Ok(Self { kubelet: super::kubelet::configure(node, runtime)?, cni })
     }

@@ -23,6 +23,15 @@ const V1: Controllers = &[
 
 /// One finding for each missing controller, or one that says that all are there.
 pub fn check(root: &Path) -> Vec<Finding> {
+    findings(root, &["memory"])
+}
+
+/// The first missing controller without which no container starts. With version 1, they start without that for memory.
+pub fn fatal(root: &Path) -> Option<Finding> {
+    findings(root, &[]).into_iter().find(|finding| finding.needed && finding.remedy.is_some())
+}
+
+fn findings(root: &Path, also_needed: &[&str]) -> Vec<Finding> {
     let unified = std::fs::read_to_string(root.join("cgroup.controllers")).ok();
     let (version, controllers) = if unified.is_some() { ("v2", V2) } else { ("v1", V1) };
     let has = |name: &str| match &unified {
@@ -35,7 +44,7 @@ pub fn check(root: &Path) -> Vec<Finding> {
             purpose.map(|it| format!(", for {it}")).unwrap_or_default()
         ),
         remedy: Some(remedy(name)),
-        needed: purpose.is_none(),
+        needed: purpose.is_none() || also_needed.contains(name),
     };
     let missing: Vec<Finding> = controllers.iter().filter(|(name, _)| !has(name)).map(finding).collect();
     let is_unmounted = unified.is_none() && missing.len() == controllers.len();
@@ -66,6 +75,7 @@ mod tests {
             (true, "cpuset memory pids", "cpu (v2)", Some("delegate"), true),
             (true, "cpu memory pids", "cpuset (v2)", Some("delegate"), false),
             (false, "cpu cpuacct cpuset freezer memory pids", "devices (v1)", Some("kernel"), true),
+            (false, "cpu cpuacct cpuset devices freezer pids", "memory (v1)", Some("cmdline.txt"), true),
             (false, "", "control groups", Some("mount"), true),
         ] {
             let root = tempfile::tempdir().unwrap();
@@ -75,6 +85,7 @@ mod tests {
             for name in present.split_whitespace() {
                 std::fs::create_dir_all(root.path().join(name).join("cgroup.procs")).unwrap();
             }
+            assert_eq!(fatal(root.path()).is_some(), needed && remedy.is_some() && what != "memory (v1)", "{present}");
             let [found] = &check(root.path())[..] else { panic!("several findings for {present}") };
             assert!(found.what.contains(what) && found.needed == needed, "{present}: {}", found.what);
             assert_eq!(

@@ -6,7 +6,6 @@ mod firewalld;
 mod hook;
 mod iptables;
 mod nftables;
-mod program;
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};

@@ -22,6 +22,7 @@ mod netns;
 mod nft;
 pub mod plugin;
 pub mod pool;
+mod program;
 mod result;
 mod ruleset;
 mod sysctl;

@@ -1,13 +1,13 @@
 //! Runs nftables transactions with the `nft` program.
 
 use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use crate::Error;
+use crate::{Error, program};
 
 /// Applies a script atomically.
 pub fn apply(script: &str) -> Result<(), Error> {
-    let started = Command::new("nft")
+    let started = program::command("nft")
         .args(["-f", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

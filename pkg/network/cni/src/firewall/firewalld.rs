@@ -5,7 +5,7 @@ use std::path::Path;
 use families::PerFamily;
 use ipnet::IpNet;
 
-use super::program::answer;
+use crate::program::answer;
 
 /// Adds the pod ranges to the zone `trusted`, both now and permanently, and records them in `note`. Returns whether
 /// firewalld runs.

@@ -5,7 +5,7 @@ use families::Family;
 use ipnet::IpNet;
 
 use super::hook::{End, HOOKS, JUMPS_MAX};
-use super::program::answer;
+use crate::program::answer;
 
 /// `coracle-killall` finds our rules by this comment.
 const COMMENT: &str = "coracle pods";

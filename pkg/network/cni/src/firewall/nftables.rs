@@ -4,7 +4,7 @@ use families::HasFamily as _;
 use ipnet::IpNet;
 
 use super::hook::{End, HOOKS, JUMPS_MAX};
-use super::program::answer;
+use crate::program::answer;
 
 pub const FIREWALLD: &str = "inet firewalld";
 
