@@ -269,7 +269,7 @@ fn convert(event: &mut Object, api_version: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Rules, cells, check_create, check_defaults, check_update, row};
+    use crate::testing::{Rules, cells, check_create, check_update, row};
 
     fn event() -> Value {
         json!({
@@ -373,6 +373,7 @@ mod tests {
             (&reason, &["reason: Invalid value: \"\": can have at most 128 characters"]),
             (&note, &["message: Invalid value: \"\": can have at most 1024 characters"]),
             ("type = Odd", &["type: Invalid value: \"\": has invalid value: Odd"]),
+            ("type = null", &["type: Invalid value: \"\": has invalid value: "]),
             (
                 "count = 1 ; source.host = n ; firstTimestamp = 2026-11-20T23:50:00Z",
                 &[
@@ -395,6 +396,5 @@ mod tests {
             ("count = 2", &["deprecatedCount: Invalid value: 2: field is immutable"]),
         ];
         check_update(rows, &new_event(), updates);
-        check_defaults(rows, &new_event(), &[("type = null", "type = Normal")]);
     }
 }
