@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use client::EventType::{Normal, Warning};
 use cri::v1;
+use futures::future::OptionFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
 use kubelet_base::backoff::go_duration;
+use kubelet_base::checkpoint::Checkpoint;
 use kubelet_base::names::reason;
 use kubelet_base::objects::Objects;
 use kubelet_base::pod::PodExt as _;
@@ -75,6 +77,8 @@ fn waiting(reason: &str, message: impl Into<String>) -> NotStarted {
 /// The delay before retrying a failed start, unless a relevant change comes first.
 const RETRY: Duration = Duration::from_secs(10);
 
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The state of the pod during a start.
 pub struct Session<'a> {
     pub kubelet: &'a Arc<Kubelet>,
@@ -98,8 +102,9 @@ impl Session<'_> {
         let image = self.image(container).await?;
         let config = self.configure(container, &image).await?;
         let restart_count = config.metadata.as_ref().map_or(0, |m| m.attempt);
-        self.flush_checkpoint().await;
         let id = self.create(container, config).await?;
+        // A failing or slow disk does not keep a pod from starting.
+        let _ = tokio::time::timeout(FLUSH_WAIT_MAX, self.flush(&image)).await;
         // Only now: an attempt that fails earlier, as on a full disk, is no crash.
         if self.status.find(&container.name).is_some_and(|last| last.state == State::Exited) {
             self.kubelet.crash_backoff.next(&backoff_key(self.pod, container), Timestamp::now());
@@ -116,12 +121,15 @@ impl Session<'_> {
         Ok(id)
     }
 
-    /// A pod that has started must return after a power cut. A failing or stalled disk does not keep it from starting.
-    async fn flush_checkpoint(&self) {
-        const LIMIT: Duration = Duration::from_secs(10);
-        if let Some(checkpoint) = &self.kubelet.checkpoint {
-            let _ = tokio::time::timeout(LIMIT, checkpoint.flush()).await;
-        }
+    /// Brings the pod's checkpoint and image to the disk, so that it returns after a power cut. Failures are logged.
+    async fn flush(&self, image: &v1::Image) {
+        let checkpoint = OptionFuture::from(self.kubelet.checkpoint.as_ref().map(Checkpoint::flush));
+        let image = async {
+            if let Ok(Some(directory)) = crate::gc::image_folder(self.kubelet).await {
+                self.kubelet.images.flush(&image.id, directory).await;
+            }
+        };
+        let _ = tokio::join!(checkpoint, image);
     }
 
     /// Starts a created container, also if the pod is deleted meanwhile: containerd reports a cancelled start as a
