@@ -196,7 +196,8 @@ impl Objects {
     }
 
     fn informer<T: client::Cached>(&self, kind: Kind, namespace: &str, name: &str) -> Option<Informer<T>> {
-        self.informer_of(kind, name, Scope::object(namespace, name))
+        // The API does not validate the names in volumes.
+        self.informer_of(kind, name, Scope::object(namespace, &apimachinery::fields::escape(name)))
     }
 
     fn informer_of<T: client::Cached>(&self, kind: Kind, name: &str, scope: Scope) -> Option<Informer<T>> {

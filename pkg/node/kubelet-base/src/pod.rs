@@ -163,7 +163,7 @@ fn qos_class(spec: &PodSpec) -> QosClass {
         let (requests, limits) = (resources.requests.unwrap_or_default(), resources.limits.unwrap_or_default());
         for name in ["cpu", "memory"] {
             let limit = limits.get(name).map(crate::quantities::milli).filter(|v| *v > 0);
-            let request = requests.get(name).map(crate::quantities::milli).filter(|v| *v > 0).or(limit);
+            let request = requests.get(name).map(crate::quantities::milli).or(limit).filter(|v| *v > 0);
             any |= limit.is_some() || request.is_some();
             guaranteed &= limit.is_some() && request == limit;
         }
@@ -212,5 +212,11 @@ mod tests {
         for (resources, expected) in cases {
             assert_eq!(class(&resources), expected, "{resources}");
         }
+    }
+
+    #[test]
+    fn a_request_of_zero_does_not_default_to_the_limit() {
+        let resources = json!({"requests": {"cpu": "0"}, "limits": {"cpu": "1", "memory": "1Gi"}});
+        assert_eq!(class(&resources), QosClass::Burstable);
     }
 }

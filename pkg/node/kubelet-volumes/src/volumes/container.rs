@@ -1,7 +1,7 @@
 //! Builds the mounts and devices of one container from the pod's volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use cri::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount, VolumeMountStatus};
@@ -145,8 +145,17 @@ fn missing(pod: &Pod, volume: &str) -> VolumeError {
     if is_defined { VolumeError::NotMade(volume.to_owned()) } else { VolumeError::Undefined(volume.to_owned()) }
 }
 
+/// The path from the container's root, without `.` and `..`, so that nested mounts can be recognised.
 fn absolute(path: &str) -> String {
-    if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
+    let mut clean = PathBuf::from("/");
+    for component in Path::new(path).components() {
+        match component {
+            Component::Normal(name) => clean.push(name),
+            Component::ParentDir => _ = clean.pop(),
+            _ => {}
+        }
+    }
+    clean.display().to_string()
 }
 
 fn propagation(mode: Option<&str>) -> v1::MountPropagation {
@@ -269,5 +278,10 @@ mod tests {
     fn a_sub_path_needs_all_its_variables() {
         let error = expand_sub_path("$(UNSET)/$(EMPTY)/$$(ESCAPED)", &[("EMPTY".into(), String::new())]);
         assert_eq!(error.expect_err("no path").to_string(), "missing value for EMPTY, UNSET");
+    }
+
+    #[test]
+    fn mount_paths_are_cleaned() {
+        assert_eq!(["./a", "//a/", "/b/../a", "../a/."].map(absolute), ["/a"; 4]);
     }
 }

@@ -110,6 +110,11 @@ fn sandbox_resources(pod: &Pod) -> v1::LinuxContainerResources {
     }
 }
 
+/// Go reads `::ffff:192.0.2.1` as an IPv4 address. The network plugin refuses a text that is no address.
+fn canonical_ip(text: &str) -> String {
+    text.parse().map_or_else(|_| text.to_owned(), |ip: std::net::IpAddr| ip.to_canonical().to_string())
+}
+
 fn port_mappings(pod: &Pod) -> Vec<v1::PortMapping> {
     if pod.host_network() {
         return Vec::new();
@@ -124,7 +129,7 @@ fn port_mappings(pod: &Pod) -> Vec<v1::PortMapping> {
             } as i32,
             container_port: port.container_port,
             host_port: port.host_port.unwrap_or(0),
-            host_ip: port.host_ip.clone().unwrap_or_default(),
+            host_ip: canonical_ip(port.host_ip.as_deref().unwrap_or_default()),
         })
         .collect()
 }
@@ -163,5 +168,10 @@ mod tests {
             let labels = pod_labels(&pod).into_iter().chain(other).collect();
             assert_eq!(labelled_log_directory(&labels), None, "{name:?}");
         }
+    }
+
+    #[test]
+    fn host_ips_have_one_spelling() {
+        assert_eq!(["::ffff:192.0.2.1", "0::0", ""].map(canonical_ip), ["192.0.2.1", "::", ""]);
     }
 }
