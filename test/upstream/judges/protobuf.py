@@ -27,6 +27,12 @@ def read_types() -> dict[str, dict[str, tuple[str, str]]]:
             fields = types[row[1]] = {}
         elif row[0] == "F":
             fields[row[2]] = row[1], row[3]
+    # These fields have no names in JSON, so the table lacks them.
+    union = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOr"
+    schema = "schema", "*@JSONSchemaProps"
+    types[union + "Array"] = {"1": schema, "2": ("schemas", "[]@JSONSchemaProps")}
+    types[union + "Bool"] = {"1": ("allows", "bool"), "2": schema}
+    types[union + "StringArray"] = {"1": schema, "2": ("properties", "[]string")}
     return types
 
 
