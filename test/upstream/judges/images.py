@@ -32,8 +32,8 @@ def add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
     archive.addfile(entry, io.BytesIO(content))
 
 
-def build(name: str, paths: list[Path], texts: dict[str, str], config: Json) -> Path:
-    """Writes an OCI archive with busybox, these files and folders in their places, and files with these texts."""
+def build(name: str, paths: list[Path], texts: dict[str, str], config: Json, links: dict[str, Path] | None = None) -> Path:
+    """Writes an OCI archive with busybox, these files and folders in their places, files with these texts, and links."""
     with tarfile.open(BUSYBOX) as base:
         shell = base.extractfile(max(base, key=lambda entry: entry.size))
         layers = [shell.read() if shell else b""]
@@ -43,6 +43,10 @@ def build(name: str, paths: list[Path], texts: dict[str, str], config: Json) -> 
             layer.add(path)
         for place, text in texts.items():
             add(layer, place, text.encode())
+        for place, path in (links or {}).items():
+            link = tarfile.TarInfo(place)
+            link.type, link.linkname = tarfile.SYMTYPE, str(path)
+            layer.addfile(link)
     target = LAB / (re.sub(r"\W", "-", name) + ".tar")
     with tarfile.open(target, "w") as archive:
 

@@ -2,28 +2,14 @@
 
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
+from add_ons import ADD_ONS
+from cluster import AGENT, NotSeen, field, kubectl, until
 from images import build, publish, start_registry, with_libraries
 
 HERE = Path(__file__).parent
 BUILD = HERE.parents[2] / "build"
-AGENT = "172.30.8.12"
-
-
-def kubectl(*words: str) -> str:
-    return subprocess.run(["kubectl", *words], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
-
-
-def until(text: str, holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 120
-    while not holds():
-        if time.monotonic() > deadline:
-            sys.exit(f"not seen: {text}\n{kubectl('get', 'pods,events', '-o', 'wide')}")
-        time.sleep(0.5)
-    print(text, flush=True)
 
 
 def postgresql() -> None:
@@ -68,7 +54,38 @@ def javascript() -> None:
     subprocess.run(["node", BUILD / "node/client.mjs"], check=True, timeout=120)
 
 
-if __name__ == "__main__":
+OWN = {scenario.__name__: scenario for scenario in (postgresql, traefik, javascript)}
+
+
+def outcome_of(name: str, directory: str | None) -> str:
+    try:
+        if name in OWN:
+            OWN[name]()
+            return "passed"
+        scenario, files = ADD_ONS[name]
+        if missing := [file for file in files if not (directory and Path(directory, name, file).exists())]:
+            return f"skipped for lack of {', '.join(missing)}"
+        scenario(Path(directory, name).absolute())
+        return "passed"
+    except (NotSeen, subprocess.SubprocessError) as error:
+        print(error, getattr(error, "stderr", None) or "", kubectl("get", "pods", "--all-namespaces", "-o", "wide"), sep="\n")
+        print(kubectl("events", "--all-namespaces", "--types=Warning"))
+        return "FAILED"
+
+
+def main(directory: str | None = None, *names: str) -> int:
+    known = [*OWN, *ADD_ONS]
+    if not {*names} <= {*known}:
+        sys.exit(f"error: the programs are {', '.join(known)}")
     start_registry()
-    for scenario in (postgresql, traefik, javascript):
-        scenario()
+    until("pods reach three servers", lambda: len(field("default", "endpointslice/kubernetes", ".endpoints[*].addresses[0]").split()) == 3)
+    outcomes = {}
+    for name in names or known:
+        print(name, flush=True)
+        outcomes[name] = outcome_of(name, directory)
+    print(*(f"{name:20} {outcome}" for name, outcome in outcomes.items()), sep="\n")
+    return int("FAILED" in outcomes.values())
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
