@@ -5,6 +5,9 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 
+/// A condition of a Service. Its message lists the addresses that a node with a pod answers for, separated by commas.
+pub const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
+
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Metadata {

@@ -8,6 +8,7 @@
 //! Certificates are built by `x509-cert` and signed by `ring`. The better known `rcgen` keeps only the last `O=` of a
 //! subject, so a Kubernetes user would lose its groups.
 
+pub mod any_certificate;
 mod authority;
 mod csr;
 mod error;

@@ -74,7 +74,7 @@ impl Http2Pool {
 }
 
 async fn with_tls(stream: TcpStream, address: SocketAddr) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
-    let mut tls = crate::backend_tls::client_config().map_err(io::Error::other)?;
+    let mut tls = pki::any_certificate::client_config().map_err(io::Error::other)?;
     tls.alpn_protocols = vec![b"h2".to_vec()];
     tokio_rustls::TlsConnector::from(Arc::new(tls)).connect(address.ip().into(), stream).await
 }

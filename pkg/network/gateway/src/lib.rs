@@ -10,7 +10,6 @@
 
 mod annotations;
 mod backend;
-mod backend_tls;
 mod backends;
 mod body;
 mod certificates;

@@ -84,7 +84,7 @@ impl Transport {
         if let Some(client) = self.https.get() {
             return Ok(client);
         }
-        let tls = crate::backend_tls::client_config().map_err(|error| SendError::Unreachable(error.into()))?;
+        let tls = pki::any_certificate::client_config().map_err(|error| SendError::Unreachable(error.into()))?;
         let builder = HttpsConnectorBuilder::new().with_tls_config(tls);
         let connector = builder.https_only().enable_http1().wrap_connector(self.dialer.clone());
         Ok(self.https.get_or_init(|| http1_client(connector)))

@@ -5,14 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Change, Handler, Informer, Informers, Scope, null_as_empty};
+use component_helpers::services::ANNOUNCED_LOCALLY;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::Notify;
 
 use crate::AddressRange;
 use crate::schedule::Answers;
-
-const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
 
 /// The fields of a Service that are read here.
 #[derive(Clone, Debug, Default, Deserialize)]

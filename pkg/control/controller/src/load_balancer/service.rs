@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use client::ObjectKey;
+use component_helpers::services::ANNOUNCED_LOCALLY;
 use families::Family;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -92,8 +93,6 @@ const CHOSEN: [&str; 3] =
 
 /// MetalLB's annotations for the key of Services that share an address.
 const SHARING: [&str; 2] = ["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
-
-const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
 
 /// The starts of the annotations of other load balancers for own machines.
 const BALANCERS: [&str; 7] = [
