@@ -188,6 +188,13 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
+    /// The TCP ports that the parts of a server listen on, except those of the gateway.
+    pub fn tcp_ports(&self) -> impl Iterator<Item = u16> {
+        let always = [self.api.https_listen_port, self.member.peer_port, self.node.kubelet_port, proxy::HEALTH_PORT];
+        let for_metrics = [self.api.scheduler_port, self.api.controller_manager_port];
+        always.into_iter().chain(for_metrics).filter(|port| *port != 0)
+    }
+
     /// Turns off all parts that a store-only server lacks, so that it can share a file with the others.
     pub fn with_implied(mut self) -> Self {
         if self.disable_apiserver {

@@ -9,7 +9,7 @@ use registry::{Registry, ServiceOptions};
 use storage::Storage;
 use tokio::net::TcpListener;
 
-use crate::flags::{ApiOptions, NetworkOptions, ServerOptions};
+use crate::flags::ServerOptions;
 use crate::server::admit_servers::{JoinApi, KeysApi};
 use crate::server::context::ServerContext;
 use crate::server::security::Security;
@@ -39,7 +39,7 @@ pub fn build(
     has_others: bool,
     shutdown: &Shutdown,
 ) -> anyhow::Result<apiserver::Server> {
-    let registry = build_registry(&context.options.network, &context.options.api, storage.clone())?;
+    let registry = build_registry(&context.options, storage.clone())?;
     let joining = JoinApi::new(context, storage, registry.clone(), keys, accepts_servers);
     let policy = Arc::new(auth::rbac::Policy::default());
     let node_graph = Arc::new(auth::node::NodeGraph::default());
@@ -88,7 +88,8 @@ pub fn build(
     Ok(server.fronting(context.certificates.request_header_client().clone()))
 }
 
-fn build_registry(network: &NetworkOptions, api: &ApiOptions, storage: Storage) -> anyhow::Result<Arc<Registry>> {
+fn build_registry(server: &ServerOptions, storage: Storage) -> anyhow::Result<Arc<Registry>> {
+    let ServerOptions { network, api, .. } = server;
     let (node_port_first, node_port_last) = network.service_node_port_range;
     let wanted = api.runtime_config.iter().filter(|(_, wanted)| *wanted).map(|(version, _)| version.clone());
     let options = registry::Options {
@@ -99,6 +100,7 @@ fn build_registry(network: &NetworkOptions, api: &ApiOptions, storage: Storage) 
             reserved: network.dns_addresses().iter().copied().collect(),
             node_port_first,
             node_port_last,
+            cluster_ports: server.tcp_ports().chain([overlay::PORT]).collect(),
         },
     };
     Registry::new(options).map_err(|error| anyhow!("{error}"))

@@ -106,11 +106,8 @@ fn spare_pods(options: &ServerOptions) -> Option<controller::SparePods> {
 
 /// What Services of type LoadBalancer get. The ports of the kubelets are known from the nodes.
 fn load_balancer(options: &ServerOptions) -> Option<LoadBalancerSettings> {
-    let api = &options.api;
-    let for_metrics = [api.scheduler_port, api.controller_manager_port].into_iter().filter(|port| *port != 0);
-    let tcp = [api.https_listen_port, options.member.peer_port, options.node.kubelet_port, proxy::HEALTH_PORT];
-    let tcp = tcp.into_iter().chain(for_metrics);
-    let ports = tcp.map(|port| HostPort::new(port, "TCP")).chain([HostPort::new(overlay::PORT, "UDP")]);
+    let tcp = options.tcp_ports().map(|port| HostPort::new(port, "TCP"));
+    let ports = tcp.chain([HostPort::new(overlay::PORT, "UDP")]);
     let ingress_class = (!is_disabled(options, "ingress")).then_some("coracle");
     (!is_disabled(options, "servicelb")).then(|| LoadBalancerSettings {
         reserved: ports.collect(),

@@ -44,6 +44,8 @@ pub struct ServiceOptions {
     pub reserved: Vec<IpAddr>,
     pub node_port_first: u16,
     pub node_port_last: u16,
+    /// The ports of Coracle itself. As a node port, one would cut the nodes off from each other and from their users.
+    pub cluster_ports: Vec<u16>,
 }
 
 impl ServiceOptions {
@@ -61,6 +63,7 @@ impl Default for ServiceOptions {
             reserved: vec![families::address_at(&range, 10)],
             node_port_first: 30000,
             node_port_last: 32767,
+            cluster_ports: Vec::new(),
         }
     }
 }

@@ -189,7 +189,8 @@ impl Work<'_> {
     }
 
     fn any_port(&mut self) -> Result<u16, String> {
-        let port = candidates(&self.all.options).find(|port| self.take_port(*port));
+        let options = &self.all.options;
+        let port = candidates(options).find(|port| !options.cluster_ports.contains(port) && self.take_port(*port));
         port.ok_or_else(|| "failed to allocate a nodePort: range is full".to_owned())
     }
 
@@ -200,6 +201,9 @@ impl Work<'_> {
         }
         if port < options.node_port_first || port > options.node_port_last {
             return Err(self.out_of_range());
+        }
+        if options.cluster_ports.contains(&port) {
+            return Err("provided port is already allocated: the cluster itself listens on it".to_owned());
         }
         if !self.take_port(port) {
             return Err("provided port is already allocated".to_owned());

@@ -223,3 +223,15 @@ async fn a_duplicate_stays_if_both_work_or_no_port_is_free() {
         assert!(is_refused(&a.create("services", node_port("three", PORT)).await, TAKEN));
     }
 }
+
+#[tokio::test]
+async fn no_service_gets_a_port_of_the_cluster() {
+    let options = ServiceOptions { node_port_last: PORT + 1, cluster_ports: vec![PORT], ..ServiceOptions::default() };
+    let server = World::with(options).await;
+    for service in [node_port("a", PORT), health_port("a", PORT)] {
+        assert!(is_refused(&server.create("services", service).await, "the cluster itself listens on it"));
+    }
+    server.create("services", node_port("b", 0)).await.unwrap();
+    assert_eq!(server.port("b"), PORT + 1);
+    assert!(is_refused(&server.create("services", node_port("c", 0)).await, "range is full"));
+}
