@@ -124,7 +124,11 @@ fn add_host<'a, R: Clone>(
     let protected = paths.iter().filter(|(_, location, _)| location.is_protected && !location.text.is_empty());
     let shadowed = protected.filter_map(|(ingress, location, _)| {
         let rival = &locations.find_rival(location)?.text;
-        let text = format!("the path {rival:?} of another Ingress gets the requests for {host}{}", location.text);
+        let is_rival =
+            |other: &Location| !other.is_protected && other.text.trim_end_matches('/') == rival.trim_end_matches('/');
+        let owner = &paths.iter().find(|(_, other, _)| is_rival(other))?.0.metadata;
+        let owner = format!("{}/{}", owner.namespace, owner.name);
+        let text = format!("the path {rival:?} of the Ingress {owner} gets the requests for {host}{}", location.text);
         Some((*ingress, Notice::Shadowed(text)))
     });
     let shadowed = shadowed.collect();

@@ -70,11 +70,14 @@ impl Location {
             }
     }
 
-    /// Whether this is a more general pattern that would leave nothing of `other`, as `/(.*)` does with `/api`.
+    /// Whether this pattern reaches into `other` without naming it, as `/(.*)` and `/.*[.]php` do with `/api`.
     fn swallows(&self, other: &Self) -> bool {
         let start = literal_start(&other.text);
-        literal_start(&self.text).len() < start.len()
-            && self.regex.as_ref().is_some_and(|regex| regex.is_match(start.as_bytes()))
+        let (own_start, rest) = self.text.split_at(literal_start(&self.text).len());
+        let skips_any_text =
+            [".*", ".+", "[^"].iter().any(|any| rest.trim_start_matches(['(', '?', ':']).starts_with(any));
+        own_start.len() < start.len()
+            && self.regex.as_ref().is_some_and(|regex| skips_any_text || regex.is_match(start.as_bytes()))
     }
 
     fn without_slash(&self) -> Option<Self> {
@@ -174,7 +177,9 @@ mod tests {
             ("~/x / !/a/[0-9]+", "/a/1", "!/a/[0-9]+"),
             ("!~/(.*) =/up", "/up", "!~/(.*)"),
             ("~/(.*) !/", "/x", "~/(.*)"),
-            ("~/.*[.]css !/admin", "/admin/a.css", "~/.*[.]css"),
+            ("~/.*[.]css !/", "/a.css", "~/.*[.]css"),
+            ("~/admin/.*[.]css !/admin", "/admin/a.css", "~/admin/.*[.]css"),
+            ("~/(shop|admin)/open !/admin", "/admin/open", "~/(shop|admin)/open"),
             ("~/x !/admin /admin/open", "/admin/open/x", "/admin/open"),
             ("/ !?/admin", "/admin.php", "!?/admin"),
             ("/ !/admin", "/admin.php", "/"),
@@ -186,6 +191,8 @@ mod tests {
             ("/ !/café", "/caf%c3%A9/x", "!/café"),
             ("/ !~/a:.+", "/a%3Ab", "!~/a:.+"),
             // ingress-nginx chooses the other path in these cases.
+            ("~/.*[.]php !/admin", "/admin/a.php", "!/admin"),
+            ("~/([^/]+)/.*[.]php !/admin", "/admin/a.php", "!/admin"),
             ("~/(.*) !/api", "/api/x", "!/api"),
             ("~/(.*) !/api/", "/api", "!/api/"),
             ("~/(.*) =/up", "/up", "=/up"),

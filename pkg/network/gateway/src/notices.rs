@@ -101,9 +101,10 @@ impl Notices {
             Notice::PathClosed(why) => ("RouteClosed", format!("A route of this Ingress answers 503: {why}")),
             Notice::Shadowed(why) => ("PathShadowed", format!("A protection has no effect: {why}")),
             Notice::NoBackend(why) => ("BackendNotFound", format!("A backend cannot answer: {why}")),
-            Notice::BadCertificate(why) => {
-                ("InvalidCertificate", format!("The Secret in spec.tls is not usable: {why}"))
-            }
+            Notice::BadCertificate(why) => (
+                "InvalidCertificate",
+                format!("Clients will not trust the host because of the Secret in spec.tls: {why}"),
+            ),
             Notice::Ignored(why) => ("AnnotationIgnored", format!("A setting has no effect: {why}")),
             Notice::NotServed(why) => ("NoIngressClass", format!("No controller serves this Ingress: {why}")),
         };
