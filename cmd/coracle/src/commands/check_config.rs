@@ -27,9 +27,8 @@ pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
             (Some(remedy), false) => println!("optional {}: {remedy}", finding.what),
         }
     }
-    let missing = findings.iter().filter(|f| f.needed && f.remedy.is_some()).count();
-    if missing > 0 {
-        bail!("a node cannot run here yet: {missing} requirements are missing");
+    if findings.iter().any(|finding| finding.needed && finding.remedy.is_some()) {
+        bail!("a node cannot run here yet: see the lines marked \"missing\"");
     }
     Ok(())
 }

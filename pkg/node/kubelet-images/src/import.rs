@@ -24,12 +24,8 @@ use crate::pause;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{what}: {source}")]
-    Io {
-        what: String,
-        #[source]
-        source: io::Error,
-    },
+    #[error("{what}: {cause}")]
+    Io { what: String, cause: io::Error },
     #[error("containerd: {0}")]
     Containerd(#[from] cri::Error),
     #[error("not an image archive: {0}")]
@@ -44,7 +40,7 @@ pub enum Error {
 }
 
 pub(crate) fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
-    move |source| Error::Io { what: what.into(), source }
+    move |cause| Error::Io { what: what.into(), cause }
 }
 
 /// A blob of an image, with references to other blobs that containerd's garbage collector must keep.
