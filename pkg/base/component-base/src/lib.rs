@@ -1,15 +1,18 @@
-//! Shared basics of every component: logging, metrics, version, clock, listeners, supervised tasks, file watching and
-//! graceful shutdown.
+//! Shared basics of every component: logging, metrics, version, clock, listeners, supervised tasks, back-off, rate
+//! limits, durable files, file watching and graceful shutdown.
 //!
 //! It must not know Kubernetes objects. Start reading at [`task`].
 
+pub mod backoff;
 pub mod clock;
+pub mod durable;
 pub mod hash;
 pub mod http;
 mod listener;
 pub mod logging;
 pub mod metrics;
 pub mod proxy;
+pub mod rate_limit;
 pub mod task;
 pub mod version;
 pub mod watcher;

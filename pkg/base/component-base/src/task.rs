@@ -132,7 +132,7 @@ where
 fn supervise_any(name: &'static str, shutdown: &Shutdown, end_limit: Duration, mut start: Start) -> JoinHandle<()> {
     let stop = shutdown.clone();
     shutdown.spawn(async move {
-        let mut delay = RESTART_DELAY_MIN;
+        let mut backoff = crate::backoff::Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX);
         while !stop.is_triggered() {
             let started = tokio::time::Instant::now();
             let outcome = run_for(Box::pin(AssertUnwindSafe(start()).catch_unwind()), &stop, end_limit).await;
@@ -148,12 +148,11 @@ fn supervise_any(name: &'static str, shutdown: &Shutdown, end_limit: Duration, m
                 Some(Err(_)) => tracing::error!(task = name, "panicked; restarting"),
             }
             if started.elapsed() > RESTART_DELAY_MAX {
-                delay = RESTART_DELAY_MIN;
+                backoff.reset();
             }
-            if stop.race(tokio::time::sleep(delay)).await.is_none() {
+            if stop.race(backoff.wait()).await.is_none() {
                 return;
             }
-            delay = (delay * 2).min(RESTART_DELAY_MAX);
         }
     })
 }

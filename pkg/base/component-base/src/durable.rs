@@ -1,0 +1,103 @@
+//! Files that have either their old or their new contents after a crash or a power cut.
+//!
+//! These functions wait for the disk, so async code calls them in `spawn_blocking`. One path needs one writer at a time.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+/// The mode of a file that only its owner may read.
+pub const PRIVATE: u32 = 0o600;
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write {}: {cause}", path.display())]
+pub struct WriteError {
+    pub path: PathBuf,
+    pub cause: io::Error,
+}
+
+impl From<WriteError> for io::Error {
+    fn from(error: WriteError) -> Self {
+        Self::new(error.cause.kind(), error)
+    }
+}
+
+/// Replaces or creates a file with mode 0600.
+pub fn write_private(path: &Path, contents: &[u8]) -> Result<(), WriteError> {
+    write(path, PRIVATE, contents)
+}
+
+/// Replaces or creates a file. It gets `mode` whatever the umask is.
+pub fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<(), WriteError> {
+    write_with(path, mode, |file| file.write_all(contents))
+}
+
+/// Like [`write()`], for contents that do not fit in memory. If `fill` fails, the old file stays.
+pub fn write_with(path: &Path, mode: u32, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), WriteError> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let temporary = path.with_file_name(format!(".{name}.{}.tmp", std::process::id()));
+    let written = create(&temporary, mode).and_then(|mut file| {
+        fill(&mut file)?;
+        file.sync_all()?;
+        rename(&temporary, path)
+    });
+    written.map_err(|cause| {
+        // The file may hold a key. If it stays, the first error is still the one to report.
+        let _ = fs::remove_file(&temporary);
+        WriteError { path: path.to_owned(), cause }
+    })
+}
+
+/// Renames a file or a directory whose contents are on the disk already.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync(to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+}
+
+/// Waits until the contents of a file, or the entries of a directory, are on the disk.
+pub fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Never opens the leftover of a crash, which may be a link or have other readers.
+fn create(path: &Path, mode: u32) -> io::Result<File> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
+    // Some file systems, such as FAT, refuse every change of a mode.
+    if mode != PRIVATE {
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_replaces_contents_and_mode() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        for (mode, contents) in [(0o666, "the first"), (PRIVATE, "next")] {
+            write(&path, mode, contents.as_bytes()).unwrap();
+            assert_eq!(fs::read_to_string(&path).unwrap(), contents);
+            assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, mode);
+        }
+    }
+
+    #[test]
+    fn a_failed_write_leaves_only_the_old_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        write_private(&path, b"old").unwrap();
+        let fail = |file: &mut File| file.write_all(b"half").and(Err(io::Error::other("full")));
+        let error = write_with(&path, PRIVATE, fail).unwrap_err();
+        assert_eq!(error.to_string(), format!("cannot write {}: full", path.display()));
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+    }
+}
