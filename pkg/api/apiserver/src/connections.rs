@@ -111,6 +111,9 @@ pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds, co
     if tokio::time::timeout(DRAIN_TIMEOUT, connections.wait()).await.is_err() {
         tracing::warn!("requests still running after the shutdown timeout");
     }
+    if let Some(auditor) = &server.config.auditor {
+        auditor.flush().await;
+    }
 }
 
 fn http1(bounds: &Bounds) -> http1::Builder {

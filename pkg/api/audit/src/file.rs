@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use parking_lot::Mutex;
 
 const TIME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 
@@ -20,25 +19,21 @@ pub struct Rotation {
     pub days_max: u32,
 }
 
-pub struct LogFile {
+/// Its methods wait for the disk.
+pub struct RotatingFile {
     /// `-` stands for standard output.
     path: PathBuf,
     rotation: Rotation,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
     /// The file and its length; `None` after an error.
     open: Option<(File, u64)>,
     is_failing: bool,
 }
 
-impl LogFile {
+impl RotatingFile {
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
-        let log = Self { path: path.to_owned(), rotation, state: Mutex::default() };
+        let mut log = Self { path: path.to_owned(), rotation, open: None, is_failing: false };
         if !log.is_stdout() {
-            log.state.lock().open = Some(log.create()?);
+            log.open = Some(log.create()?);
         }
         Ok(log)
     }
@@ -59,10 +54,9 @@ impl LogFile {
     }
 
     /// Returns false if the event was not written.
-    pub(crate) fn append(&self, event: &str) -> bool {
-        let mut state = self.state.lock();
-        let written = self.write(&mut state.open, format!("{event}\n").as_bytes());
-        match (&written, std::mem::replace(&mut state.is_failing, written.is_err())) {
+    pub fn append(&mut self, event: &str) -> bool {
+        let written = self.write(format!("{event}\n").as_bytes());
+        match (&written, std::mem::replace(&mut self.is_failing, written.is_err())) {
             (Err(error), false) => tracing::error!(file = %self.path.display(), %error, "cannot write the audit log"),
             (Ok(()), true) => tracing::info!("writing the audit log works again"),
             _ => {}
@@ -70,11 +64,11 @@ impl LogFile {
         written.is_ok()
     }
 
-    fn write(&self, open: &mut Option<(File, u64)>, line: &[u8]) -> io::Result<()> {
+    fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.is_stdout() {
             return io::stdout().write_all(line);
         }
-        let (mut file, mut length) = open.take().map_or_else(|| self.create(), Ok)?;
+        let (mut file, mut length) = self.open.take().map_or_else(|| self.create(), Ok)?;
         if self.rotation.bytes_max > 0 && length > 0 && length + line.len() as u64 > self.rotation.bytes_max {
             self.rotate(Timestamp::now())?;
             (file, length) = self.create()?;
@@ -84,7 +78,7 @@ impl LogFile {
             let _ = file.set_len(length);
             return Err(error);
         }
-        *open = Some((file, length + line.len() as u64));
+        self.open = Some((file, length + line.len() as u64));
         Ok(())
     }
 
@@ -122,7 +116,7 @@ mod tests {
         let old = ["audit-2020-01-01T00-00-00.000.log", "audit-notes.log"];
         old.iter().for_each(|name| fs::write(folder.path().join(name), "").unwrap());
         let path = folder.path().join("audit.log");
-        let log = LogFile::open(&path, Rotation { bytes_max: 10, backups_max: 5, days_max: 30 }).unwrap();
+        let mut log = RotatingFile::open(&path, Rotation { bytes_max: 10, backups_max: 5, days_max: 30 }).unwrap();
         assert!(["1234", "5678", "9"].iter().all(|event| log.append(event)));
         let read = |file: io::Result<fs::DirEntry>| fs::read_to_string(file.unwrap().path()).unwrap();
         let mut texts: Vec<String> = fs::read_dir(folder.path()).unwrap().map(read).collect();

@@ -1,5 +1,5 @@
 //! The audit log: which requests are recorded, their events, and the places that these go to.
-//! Follows `k8s.io/apiserver/pkg/audit`.
+//! Follows `k8s.io/apiserver/pkg/audit`: <https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/>.
 //!
 //! It must not know HTTP or storage. Start reading at [`Auditor`], then [`Policy`] and [`Trail`].
 
@@ -7,6 +7,7 @@ mod file;
 mod policy;
 mod trail;
 mod webhook;
+mod writer;
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,10 +15,14 @@ use auth::Attributes;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::Value;
 
-pub use file::{LogFile, Rotation};
+pub use file::Rotation;
 pub use policy::{Level, Policy, PolicyError, Stage};
 pub use trail::{Received, Trail};
 pub use webhook::Webhook;
+pub use writer::LogFile;
+
+/// The size of the queue for the file, and of that for the webhook.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 static EVENTS: LazyLock<Counter> = LazyLock::new(|| {
     component_base::metrics::register("apiserver_audit_event", "Audit events that were generated.", Counter::default())
@@ -46,17 +51,20 @@ impl Auditor {
         (choice.level > Level::None).then(|| Trail::new(self.clone(), choice, attributes, received))
     }
 
-    /// Returns false if the file did not take the event.
-    fn record(&self, event: &Value) -> bool {
+    /// Waits until the file has all events that were recorded. Call it at a stop, after the last request.
+    pub async fn flush(&self) {
+        if let Some(file) = &self.file {
+            file.flush().await;
+        }
+    }
+
+    /// Counts the event and queues it for the webhook. Returns the file with the text that it still needs.
+    fn publish(&self, event: &Value) -> Option<(&LogFile, String)> {
         EVENTS.inc();
         let text = event.to_string();
-        let written = self.file.as_ref().is_none_or(|file| file.append(&text));
-        if !written {
-            ERRORS.inc();
-        }
         if let Some(webhook) = &self.webhook {
-            webhook.queue(text);
+            webhook.queue(text.clone());
         }
-        written
+        Some((self.file.as_ref()?, text))
     }
 }

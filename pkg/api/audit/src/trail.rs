@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
-use crate::Auditor;
 use crate::policy::{Choice, Level, Stage};
+use crate::{Auditor, LogFile};
 
 /// Longer user agents are cut, as upstream does.
 const AGENT_MAX: usize = 1024;
@@ -125,10 +125,23 @@ impl Trail {
         object
     }
 
-    /// Records the event as it is now. Returns false if the request must fail because that did not work.
-    pub fn record(&self, stage: Stage) -> bool {
+    /// Records the event as it is now, and waits for the file. Returns false if the request must fail because that did
+    /// not work.
+    pub async fn record(&self, stage: Stage) -> bool {
+        let Some((file, event)) = self.publish(stage) else { return true };
+        file.append(event).await || !self.auditor.is_strict
+    }
+
+    /// Like [`Self::record`], for callers that cannot wait.
+    pub fn record_detached(&self, stage: Stage) {
+        if let Some((file, event)) = self.publish(stage) {
+            file.append_detached(event);
+        }
+    }
+
+    fn publish(&self, stage: Stage) -> Option<(&LogFile, String)> {
         if self.choice.omit_stages.contains(&stage) {
-            return true;
+            return None;
         }
         let mut event = Value::Object(self.event.lock().clone());
         event["stage"] = json!(stage);
@@ -136,7 +149,7 @@ impl Trail {
             Stage::RequestReceived => event["requestReceivedTimestamp"].clone(),
             _ => micros(Timestamp::now()),
         };
-        self.auditor.record(&event) || !self.auditor.is_strict
+        self.auditor.publish(&event)
     }
 }
 

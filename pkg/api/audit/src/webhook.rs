@@ -8,9 +8,8 @@ use auth::webhook::Endpoint;
 use component_base::Shutdown;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::ERRORS;
+use crate::{ERRORS, QUEUE_BYTES_MAX};
 
-const QUEUE_BYTES_MAX: usize = 32 << 20;
 const BATCH_MAX: usize = 400;
 /// The time in which events share a request.
 const BATCH_WAIT: Duration = Duration::from_secs(1);

@@ -30,15 +30,18 @@ const ID_MAX: usize = 64;
 /// The event of a larger response has no object.
 const OBJECT_MAX: usize = REQUEST_BODY_MAX;
 
-/// The event of a running request. It records the last stage when it is dropped, also if the client has left.
+/// The event of a running request. If the client leaves or a stream ends, its drop records the last stage.
 pub struct Audited {
     pub trail: Arc<Trail>,
     last: Stage,
+    is_finished: bool,
 }
 
 impl Drop for Audited {
     fn drop(&mut self) {
-        self.trail.record(self.last);
+        if !self.is_finished {
+            self.trail.record_detached(self.last);
+        }
     }
 }
 
@@ -68,6 +71,7 @@ impl Audited {
         Some(Self {
             trail,
             last: if attributes.user.name.is_empty() { Stage::ResponseStarted } else { Stage::ResponseComplete },
+            is_finished: false,
         })
     }
 
@@ -76,30 +80,33 @@ impl Audited {
     }
 
     /// Notes the response. `error` is its cause, if it has one. The event of a long-running request ends with the body.
-    pub async fn finish(self, response: &mut Response, error: Option<&ApiError>, is_long_running: bool) {
+    pub async fn finish(mut self, response: &mut Response, error: Option<&ApiError>, is_long_running: bool) {
         response.headers_mut().extend(HeaderValue::from_str(&self.trail.id()).ok().map(|id| (AUDIT_ID, id)));
         let code = response.status().as_u16();
         if let Some(status) = error.map(ApiError::to_status) {
             let is_known = self.last != Stage::ResponseStarted;
             self.trail.response(code, Some(&status), is_known.then(|| status.clone()));
             if is_long_running && is_known {
-                self.trail.record(Stage::ResponseStarted);
+                self.trail.record(Stage::ResponseStarted).await;
             }
         } else if is_long_running {
             self.trail.response(code, None, None);
-            self.trail.record(Stage::ResponseStarted);
+            self.trail.record(Stage::ResponseStarted).await;
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 let body = std::mem::replace(response.body_mut(), ResponseBody::empty());
                 *response.body_mut() = ResponseBody::foreign(body.map_frame(move |frame| {
                     let _until_the_end = &self;
                     frame
                 }));
+                return;
             }
         } else {
             let object = self.object_of(response).await;
             let status = object.as_ref().filter(|object| object.kind() == "Status").cloned();
             self.trail.response(code, status.as_ref(), object);
         }
+        self.is_finished = true;
+        self.trail.record(self.last).await;
     }
 
     /// The object of a response if the event needs it. A Status is small, and a part of every event.

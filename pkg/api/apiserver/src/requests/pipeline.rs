@@ -157,7 +157,9 @@ async fn run<'a>(
         Some(admitted.audited.get_or_init(|| audited).trail.clone())
     });
     let user = user?;
-    if trail.as_ref().is_some_and(|trail| !trail.record(Stage::RequestReceived)) {
+    if let Some(trail) = &trail
+        && !Box::pin(trail.record(Stage::RequestReceived)).await
+    {
         return Err(ApiError::internal("failed to store audit event"));
     }
     server.feeds.apply(&server.config)?;
