@@ -1,30 +1,42 @@
 //! The ports of the scheduler and the controllers, where monitoring looks for them. They have the API's authentication
 //! and authorization, and serve only metrics and health.
 
+use std::sync::LazyLock;
+
 use apimachinery::{ApiError, ApiResult};
+use axum::routing::get;
+use axum::{Extension, Router};
 use component_base::metrics::{PING_SLI, render_plain_of};
-use http::{HeaderValue, Method, StatusCode};
+use http::{Method, StatusCode};
 
 use super::health::PLAIN_METRICS;
+use super::routes;
 use crate::http::respond::{self, Response};
 use crate::state::{Component, Context, method_not_allowed};
 
 /// The beginnings of the names that both have.
 const COMMON: [&str; 3] = ["process_", "kubernetes_build_info", "rest_client_"];
 
-pub fn serve(context: &Context<'_>, component: Component) -> ApiResult<Response> {
+static SCHEDULER: LazyLock<Router> = LazyLock::new(|| router("scheduler_"));
+static CONTROLLER_MANAGER: LazyLock<Router> = LazyLock::new(|| router("workqueue_"));
+
+/// `own` begins the names of the component's metrics.
+fn router(own: &'static str) -> Router {
+    let is_shown = move |name: &str| COMMON.iter().chain([&own]).any(|prefix| name.starts_with(prefix));
+    Router::new()
+        .route("/healthz", get(async || respond::text(StatusCode::OK, "ok")))
+        .route("/metrics", get(move || async move { respond::typed(PLAIN_METRICS, render_plain_of(is_shown)) }))
+        .route("/metrics/slis", get(async || respond::typed(PLAIN_METRICS, PING_SLI)))
+        .fallback(async || Extension(ApiError::page_not_found()))
+}
+
+pub async fn serve(context: &Context<'_>, component: Component) -> ApiResult<Response> {
     if !matches!(context.parts.method, Method::GET | Method::HEAD) {
         return Err(method_not_allowed());
     }
-    let own = match component {
-        Component::Scheduler => "scheduler_",
-        Component::ControllerManager => "workqueue_",
+    let router = match component {
+        Component::Scheduler => &SCHEDULER,
+        Component::ControllerManager => &CONTROLLER_MANAGER,
     };
-    let text = match context.parts.uri.path() {
-        "/healthz" => return Ok(respond::text(StatusCode::OK, "ok")),
-        "/metrics" => render_plain_of(|name| COMMON.iter().chain([&own]).any(|prefix| name.starts_with(prefix))),
-        "/metrics/slis" => PING_SLI.to_owned(),
-        _ => return Err(ApiError::page_not_found()),
-    };
-    Ok(respond::typed(HeaderValue::from_static(PLAIN_METRICS), text))
+    routes::get_from(router, context, context.parts.uri.clone()).await
 }

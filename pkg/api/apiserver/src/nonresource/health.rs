@@ -1,55 +1,77 @@
-//! `/livez`, `/readyz`, `/healthz` and `/metrics`.
+//! `/livez`, `/readyz`, `/healthz` and `/metrics`. See <https://kubernetes.io/docs/reference/using-api/health-checks/>.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::ApiResult;
-use http::{HeaderValue, StatusCode};
+use apimachinery::ApiError;
+use axum::Extension;
+use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 
+use crate::http::query::Query;
 use crate::http::respond::{self, Response};
 use crate::http::{accept, negotiate};
-use crate::state::Context;
+use crate::state::State;
 
-/// `what` is `livez`, `readyz` or `healthz`, optionally followed by a slash and the name of a check.
-pub async fn serve(context: &Context<'_>, what: &str) -> ApiResult<Response> {
+/// Why a check fails.
+#[derive(Debug, thiserror::Error)]
+enum HealthError {
+    #[error("no majority of the servers responds")]
+    NoQuorum,
+    #[error("{}", .0.message())]
+    Store(ApiError),
+    #[error("the store did not respond in time")]
+    StoreTimeout,
+    #[error("{0}")]
+    Integrity(String),
+    #[error("not finished")]
+    Starting,
+    #[error("process is shutting down")]
+    Stopping,
+}
+
+/// The path is `/livez`, `/readyz` or `/healthz`, optionally followed by a slash and the name of a check.
+pub async fn serve(Extension(server): Extension<Arc<State>>, uri: Uri) -> Result<Response, Extension<ApiError>> {
+    let query = Query::parse(uri.query().unwrap_or(""));
+    let what = uri.path().trim_start_matches('/');
     let (endpoint, only) = what.split_once('/').unwrap_or((what, ""));
-    let mut checks = run_checks(context, endpoint).await;
-    let excluded: Vec<&str> = context.query.all("exclude").collect();
+    let mut checks = run_checks(&server, endpoint).await;
+    let excluded: Vec<&str> = query.all("exclude").collect();
     checks.retain(|(name, _)| !excluded.contains(name) && (only.is_empty() || *name == only));
     if checks.is_empty() && !only.is_empty() {
-        return Err(apimachinery::ApiError::page_not_found());
+        return Err(Extension(ApiError::page_not_found()));
     }
-    let verbose = context.query.find("verbose").is_some();
+    let verbose = query.find("verbose").is_some();
     let mut response = report(endpoint, &checks, verbose);
     if endpoint == "readyz" {
-        response = with_store(context, response, verbose);
+        response = with_store(&server, response, verbose);
     }
     if checks.iter().any(|(name, outcome)| *name == "etcd" && outcome.is_err()) {
-        response = with_missing(context, response).await;
+        response = with_missing(&server, response).await;
     }
     Ok(response)
 }
 
-async fn run_checks(context: &Context<'_>, endpoint: &str) -> Vec<(&'static str, Result<(), String>)> {
+async fn run_checks(server: &State, endpoint: &str) -> Vec<(&'static str, Result<(), HealthError>)> {
     let mut checks = vec![("ping", Ok(())), ("log", Ok(()))];
     if endpoint != "livez" {
-        checks.push(("etcd", store(context).await));
-        checks.push(("poststarthook/rbac/bootstrap-roles", started(context)));
-        checks.push(("poststarthook/start-coracle", process_started(context)));
+        checks.push(("etcd", store(server).await));
+        checks.push(("poststarthook/rbac/bootstrap-roles", started(server)));
+        checks.push(("poststarthook/start-coracle", process_started(server)));
     }
     if endpoint == "readyz" {
-        checks.push(("shutdown", running(context)));
-        checks.push(("store-integrity", integrity(context)));
+        checks.push(("shutdown", running(server)));
+        checks.push(("store-integrity", integrity(server)));
     }
     checks
 }
 
 /// `/metrics/slis`: the present result of each check.
-pub async fn slis(context: &Context<'_>) -> Response {
+pub async fn slis(Extension(server): Extension<Arc<State>>) -> Response {
     let mut text =
         "# HELP kubernetes_healthcheck Result of a health check\n# TYPE kubernetes_healthcheck gauge\n".to_owned();
     for endpoint in ["healthz", "livez", "readyz"] {
-        for (name, outcome) in run_checks(context, endpoint).await {
+        for (name, outcome) in run_checks(&server, endpoint).await {
             // Writing to a String cannot fail.
             let _ = writeln!(
                 text,
@@ -58,32 +80,34 @@ pub async fn slis(context: &Context<'_>) -> Response {
             );
         }
     }
-    respond::typed(HeaderValue::from_static(PLAIN_METRICS), text)
+    respond::typed(PLAIN_METRICS, text)
 }
 
-pub(super) const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(super) const PLAIN_METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+const OPEN_METRICS: HeaderValue =
+    HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 
 /// The store counts as not ready after this time, which is longer than an election.
 const STORE_LIMIT: Duration = Duration::from_secs(3);
 
-async fn store(context: &Context<'_>) -> Result<(), String> {
-    if context.server.readiness.is_cut_off() {
-        return Err("no majority of the servers responds".to_owned());
+async fn store(server: &State) -> Result<(), HealthError> {
+    if server.readiness.is_cut_off() {
+        return Err(HealthError::NoQuorum);
     }
-    match tokio::time::timeout(STORE_LIMIT, context.registry().ready()).await {
-        Ok(ready) => ready.map_err(|error| error.message().to_owned()),
-        Err(_) => Err("the store did not respond in time".to_owned()),
+    match tokio::time::timeout(STORE_LIMIT, server.config.registry.ready()).await {
+        Ok(ready) => ready.map_err(HealthError::Store),
+        Err(_) => Err(HealthError::StoreTimeout),
     }
 }
 
-fn integrity(context: &Context<'_>) -> Result<(), String> {
-    let joining = context.server.config.joining.as_ref();
-    joining.and_then(|joining| joining.store_problem()).map_or(Ok(()), Err)
+fn integrity(server: &State) -> Result<(), HealthError> {
+    let joining = server.config.joining.as_ref();
+    joining.and_then(|joining| joining.store_problem()).map(HealthError::Integrity).map_or(Ok(()), Err)
 }
 
 /// Adds problems of the store and, with `verbose`, its warnings.
-fn with_store(context: &Context<'_>, response: Response, verbose: bool) -> Response {
-    let Some(joining) = &context.server.config.joining else { return response };
+fn with_store(server: &State, response: Response, verbose: bool) -> Response {
+    let Some(joining) = &server.config.joining else { return response };
     let mut lines: Vec<_> = joining.store_problem().map(|problem| format!("store: {problem}\n")).into_iter().collect();
     if verbose {
         lines.extend(joining.store_warnings().iter().map(|warning| format!("warning: {warning}\n")));
@@ -97,8 +121,8 @@ fn with_text(response: &Response, more: &str) -> Response {
 }
 
 /// Adds the names of servers that do not respond, which have to be repaired.
-async fn with_missing(context: &Context<'_>, response: Response) -> Response {
-    let Some(joining) = &context.server.config.joining else { return response };
+async fn with_missing(server: &State, response: Response) -> Response {
+    let Some(joining) = &server.config.joining else { return response };
     let missing = joining.missing().await;
     if missing.is_empty() {
         return response;
@@ -106,20 +130,20 @@ async fn with_missing(context: &Context<'_>, response: Response) -> Response {
     with_text(&response, &format!("servers that do not respond: {}\n", missing.join(", ")))
 }
 
-fn started(context: &Context<'_>) -> Result<(), String> {
-    if context.server.readiness.is_started() { Ok(()) } else { Err("not finished".to_owned()) }
+fn started(server: &State) -> Result<(), HealthError> {
+    if server.readiness.is_started() { Ok(()) } else { Err(HealthError::Starting) }
 }
 
-fn process_started(context: &Context<'_>) -> Result<(), String> {
-    let has_started = context.server.config.joining.as_ref().is_none_or(|joining| joining.has_started());
-    if has_started { Ok(()) } else { Err("not finished".to_owned()) }
+fn process_started(server: &State) -> Result<(), HealthError> {
+    let has_started = server.config.joining.as_ref().is_none_or(|joining| joining.has_started());
+    if has_started { Ok(()) } else { Err(HealthError::Starting) }
 }
 
-fn running(context: &Context<'_>) -> Result<(), String> {
-    if context.server.shutdown.is_triggered() { Err("process is shutting down".to_owned()) } else { Ok(()) }
+fn running(server: &State) -> Result<(), HealthError> {
+    if server.shutdown.is_triggered() { Err(HealthError::Stopping) } else { Ok(()) }
 }
 
-fn report(endpoint: &str, checks: &[(&str, Result<(), String>)], verbose: bool) -> Response {
+fn report(endpoint: &str, checks: &[(&str, Result<(), HealthError>)], verbose: bool) -> Response {
     let failed = checks.iter().any(|(_, outcome)| outcome.is_err());
     if !failed && !verbose {
         return respond::text(StatusCode::OK, "ok");
@@ -130,7 +154,7 @@ fn report(endpoint: &str, checks: &[(&str, Result<(), String>)], verbose: bool) 
         let _ = match outcome {
             Ok(()) => writeln!(text, "[+]{name} ok"),
             Err(cause) => {
-                tracing::debug!(check = name, cause, "not healthy");
+                tracing::debug!(check = name, cause = cause.to_string(), "not healthy");
                 writeln!(text, "[-]{name} failed: reason withheld")
             }
         };
@@ -142,16 +166,17 @@ fn report(endpoint: &str, checks: &[(&str, Result<(), String>)], verbose: bool) 
 }
 
 /// Like upstream, sends plain text unless the client prefers OpenMetrics.
-pub fn metrics(context: &Context<'_>) -> Response {
-    let accept = accept::entries(negotiate::accept(context.headers()));
+pub async fn metrics(Extension(server): Extension<Arc<State>>, headers: HeaderMap) -> Response {
+    server.fairness.observe();
+    let accept = accept::entries(negotiate::accept(&headers));
     let is_open = accept.iter().find_map(|entry| {
         let open = || entry.matches("application", "openmetrics-text").then_some(true);
         if entry.matches("text", "plain") { Some(false) } else { open() }
     });
     let (kind, text) = if is_open == Some(true) {
-        ("application/openmetrics-text; version=1.0.0; charset=utf-8", component_base::metrics::render())
+        (OPEN_METRICS, component_base::metrics::render())
     } else {
         (PLAIN_METRICS, component_base::metrics::render_plain())
     };
-    respond::typed(HeaderValue::from_static(kind), text)
+    respond::typed(kind, text)
 }

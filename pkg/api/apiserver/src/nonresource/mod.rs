@@ -5,5 +5,6 @@ pub mod discovery;
 pub mod health;
 pub mod joining;
 pub mod openapi;
+pub mod routes;
 pub mod snapshots;
 pub mod tokens;

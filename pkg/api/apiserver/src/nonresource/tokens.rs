@@ -1,20 +1,23 @@
-//! The two documents that others need to verify this cluster's tokens.
+//! The two documents that others need to verify this cluster's tokens:
+//! <https://openid.net/specs/openid-connect-discovery-1_0.html>.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use axum::Extension;
 use http::HeaderValue;
 use http::header::CACHE_CONTROL;
 
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::State;
 
-pub fn jwks(context: &Context<'_>) -> Response {
-    let keys = auth::token::jwks(&context.server.config.issuer.verifying_keys());
+pub async fn jwks(Extension(server): Extension<Arc<State>>) -> Response {
+    let keys = auth::token::jwks(&server.config.issuer.verifying_keys());
     public(HeaderValue::from_static("application/jwk-set+json"), &keys)
 }
 
-pub fn openid_configuration(context: &Context<'_>) -> Response {
-    let config = &context.server.config;
+pub async fn openid_configuration(Extension(server): Extension<Arc<State>>) -> Response {
+    let config = &server.config;
     let own = || keys_uri(SocketAddr::new(config.advertise_address, config.secure_port));
     let uri = config.jwks_uri.clone().unwrap_or_else(own);
     let keys = config.issuer.verifying_keys();

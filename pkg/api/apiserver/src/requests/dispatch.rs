@@ -1,11 +1,12 @@
-//! Selects the handler of a request by its parsed path; there is no route table.
+//! Selects the handler of a request by its parsed path. Only fixed paths have a route table: CRDs and APIServices
+//! change those of resources, discovery and OpenAPI.
 
 use apimachinery::ApiResult;
 use http::Method;
 
 use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
-use crate::nonresource::{discovery, health, joining, openapi, snapshots, tokens};
+use crate::nonresource::{discovery, joining, openapi, routes, snapshots};
 use crate::resource;
 use crate::state::{Context, method_not_allowed};
 use crate::stream::aggregated;
@@ -32,19 +33,11 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
     }
     let path = if path.len() > 1 { path.trim_end_matches('/') } else { path };
     match path {
-        "/version" => respond::document(&component_base::version::info()),
-        "/healthz" | "/livez" | "/readyz" => health::serve(context, &path[1..]).await,
-        "/metrics" => {
-            context.server.fairness.observe();
-            Ok(health::metrics(context))
-        }
-        "/metrics/slis" => Ok(health::slis(context).await),
-        "/.well-known/openid-configuration" => Ok(tokens::openid_configuration(context)),
-        "/openid/v1/jwks" => Ok(tokens::jwks(context)),
         "/" => discovery::root(context),
         _ if path.starts_with("/openapi/") => openapi::serve(context, path),
-        _ if is_health_part(path) => health::serve(context, &path[1..]).await,
-        _ => discovery::serve(context, path),
+        _ if path.starts_with("/api") => discovery::serve(context, path),
+        _ if path.starts_with('/') => Box::pin(routes::serve(context, path)).await,
+        _ => Ok(respond::no_page()),
     }
 }
 
@@ -56,10 +49,5 @@ pub fn is_about_server(path: &str) -> bool {
 /// Whether a path is one of those that monitoring and load balancers ask.
 pub fn is_probe(path: &str) -> bool {
     matches!(path, "/version" | "/healthz" | "/livez" | "/readyz" | "/metrics" | "/metrics/slis")
-        || is_health_part(path)
-}
-
-/// Matches `/readyz/ping` and the like.
-fn is_health_part(path: &str) -> bool {
-    ["/healthz/", "/livez/", "/readyz/"].iter().any(|prefix| path.starts_with(prefix))
+        || ["/healthz/", "/livez/", "/readyz/"].iter().any(|prefix| path.starts_with(prefix))
 }

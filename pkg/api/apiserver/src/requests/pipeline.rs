@@ -198,7 +198,7 @@ async fn run<'a>(
         admitted.caught_up.clone()?;
     }
     match peer.component() {
-        Some(component) => components::serve(&context, component),
+        Some(component) => Box::pin(components::serve(&context, component)).await,
         None => isolation::serve(&context, body).await,
     }
 }
