@@ -92,6 +92,7 @@ impl Webhooks {
     }
 
     /// Calls one webhook.
+    #[tracing::instrument(name = "webhook", level = "debug", skip_all, fields(name = %hook.name))]
     async fn ask(&self, hook: &Hook, a: &Attributes<'_>, view: &View<'_>, mutating: bool) -> Result<Answer, Failure> {
         if a.dry_run && !hook.may_run_dry {
             let why = format!("admission webhook {:?} does not support dry run", hook.name);

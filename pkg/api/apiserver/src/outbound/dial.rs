@@ -9,11 +9,22 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
+use bytes::Bytes;
+use futures::TryFutureExt as _;
+use http::header::HOST;
+use http::{Request, StatusCode};
+use http_body::Body;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::client::conn::http1::SendRequest;
+use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tracing::Instrument as _;
+
+use crate::http::body::BoxError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KUBELET_PORT: u16 = 10250;
@@ -56,52 +67,48 @@ impl KubeletDialer {
 }
 
 /// The maximum size of a node's response to CONNECT.
-const CONNECT_ANSWER_BYTES_MAX: usize = 4096;
+const CONNECT_ANSWER_BYTES_MAX: u64 = 4096;
 
 /// Connects to a port of a pod through the kubelet at the other end of `kubelet`, with HTTP's CONNECT.
-pub async fn through(mut kubelet: BoxStream, target: SocketAddr) -> ApiResult<BoxStream> {
+pub async fn through(kubelet: BoxStream, target: SocketAddr) -> ApiResult<BoxStream> {
     let failed = |why: String| {
         ApiError::service_unavailable(format!(
             "error trying to reach service: dial tcp {target} through its node: {why}"
         ))
     };
-    let asked = tokio::time::timeout(CONNECT_TIMEOUT, async {
-        let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n");
-        kubelet.write_all(request.as_bytes()).await?;
-        let head = read_head(&mut kubelet).await?;
-        // "HTTP/1.1 200 OK"
-        if head.split(' ').nth(1) == Some("200") { Ok(None) } else { read_refusal(&mut kubelet, &head).await.map(Some) }
-    });
-    match asked.await {
-        Ok(Ok(None)) => Ok(kubelet),
-        Ok(Ok(Some(refusal))) => Err(failed(refusal)),
-        Ok(Err(error)) => Err(failed(error.to_string())),
+    match tokio::time::timeout(CONNECT_TIMEOUT, tunnel(kubelet, target)).await {
+        Ok(stream) => stream.map_err(|error| failed(error.to_string())),
         Err(_) => Err(failed("no answer in time".to_owned())),
     }
 }
 
-/// Reads the node's error message, or returns the first line of its response.
-async fn read_refusal(stream: &mut BoxStream, head: &str) -> io::Result<String> {
-    let fields = head.lines().filter_map(|line| line.split_once(':'));
-    let length = fields.filter(|(name, _)| name.eq_ignore_ascii_case("content-length")).find_map(|(_, length)| {
-        length.trim().parse().ok().filter(|length| (1..=CONNECT_ANSWER_BYTES_MAX).contains(length))
-    });
-    let Some(length) = length else { return Ok(head.lines().next().unwrap_or_default().to_owned()) };
-    let mut text = vec![0; length];
-    stream.read_exact(&mut text).await?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
+/// See <https://www.rfc-editor.org/rfc/rfc9110#section-9.3.6>. hyper-util's tunnel would drop the node's error message.
+async fn tunnel(kubelet: BoxStream, target: SocketAddr) -> Result<BoxStream, BoxError> {
+    let request = Request::connect(target.to_string()).header(HOST, target.to_string()).body(Empty::<Bytes>::new())?;
+    let mut sender = http1(kubelet).await?;
+    let response = match sender.send_request(request).await {
+        Err(error) if error.is_incomplete_message() => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+        response => response?,
+    };
+    if response.status() == StatusCode::OK {
+        return Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)));
+    }
+    if !matches!(response.body().size_hint().exact(), Some(1..=CONNECT_ANSWER_BYTES_MAX)) {
+        return Err(format!("{:?} {}", response.version(), response.status()).into());
+    }
+    let message = response.into_body().collect().await?.to_bytes();
+    Err(String::from_utf8_lossy(&message).into())
 }
 
-/// Reads up to the empty line and no further: the next bytes come from the target.
-async fn read_head(stream: &mut BoxStream) -> io::Result<String> {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        if head.len() == CONNECT_ANSWER_BYTES_MAX {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        head.push(stream.read_u8().await?);
-    }
-    Ok(String::from_utf8_lossy(&head).into_owned())
+/// Speaks HTTP/1.1 on a stream, until an upgrade or until the sender and its response are dropped.
+pub async fn http1<B>(stream: BoxStream) -> hyper::Result<SendRequest<B>>
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let connection = connection.with_upgrades().map_err(|error| tracing::debug!(%error, "forwarded connection failed"));
+    tokio::spawn(connection.in_current_span());
+    Ok(sender)
 }
 
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
@@ -232,6 +239,8 @@ fn address_of(node: &Value) -> ApiResult<String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     #[tokio::test]
@@ -244,10 +253,10 @@ mod tests {
             ("HTTP/1.1 200 OK\r\n", Err("unexpected end of file")),
         ] {
             let (ours, mut node) = tokio::io::duplex(1024);
-            node.write_all(answer.as_bytes()).await.unwrap();
             let mut asked = vec![0; "CONNECT 10.42.0.5:80 HTTP/1.1\r\n".len()];
             let node = tokio::spawn(async move {
                 node.read_exact(&mut asked).await.unwrap();
+                node.write_all(answer.as_bytes()).await.unwrap();
                 node.shutdown().await.unwrap();
                 asked
             });
@@ -269,7 +278,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_may_end_without_close_notify() {
-        let cut = [Ok(bytes::Bytes::from_static(b"all")), Err(io::Error::from(io::ErrorKind::UnexpectedEof))];
+        let cut = [Ok(Bytes::from_static(b"all")), Err(io::Error::from(io::ErrorKind::UnexpectedEof))];
         let mut text = String::new();
         let reader = tokio_util::io::StreamReader::new(futures::stream::iter(cut));
         Abrupt(reader).read_to_string(&mut text).await.unwrap();

@@ -13,11 +13,11 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http::Request;
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::dial::KubeletDialer;
+use super::dial::{self, KubeletDialer};
+use crate::http::body::BoxError;
 
 /// For this long, a measurement is returned again.
 const FRESH: Duration = Duration::from_secs(10);
@@ -117,25 +117,15 @@ async fn measure_node(kubelets: &KubeletDialer, node: &Value) -> Option<(String,
 }
 
 /// Reads the metrics that metrics-server reads, too.
-async fn ask(kubelets: &KubeletDialer, node: &Value) -> Result<String, String> {
-    let stream = kubelets.dial(node).await.map_err(|error| error.to_string())?;
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
-    let request = Request::get("/metrics/resource").header("host", node.name()).body(Empty::<Bytes>::new());
-    let request = request.map_err(|error| error.to_string())?;
-    let answer = async {
-        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        if !response.status().is_success() {
-            return Err(response.status().to_string());
-        }
-        let body = Limited::new(response.into_body(), BODY_MAX).collect().await.map_err(|error| error.to_string())?;
-        String::from_utf8(body.to_bytes().to_vec()).map_err(|error| error.to_string())
-    };
-    tokio::select! {
-        // Without errors, the answer arrives before the connection ends.
-        answer = answer => answer,
-        Err(error) = connection => Err(error.to_string()),
+async fn ask(kubelets: &KubeletDialer, node: &Value) -> Result<String, BoxError> {
+    let mut sender = dial::http1(kubelets.dial(node).await?).await?;
+    let request = Request::get("/metrics/resource").header("host", node.name()).body(Empty::<Bytes>::new())?;
+    let response = sender.send_request(request).await?;
+    if !response.status().is_success() {
+        return Err(response.status().to_string().into());
     }
+    let body = Limited::new(response.into_body(), BODY_MAX).collect().await?;
+    Ok(String::from_utf8(body.to_bytes().into())?)
 }
 
 /// Parses metrics in Prometheus' text format.

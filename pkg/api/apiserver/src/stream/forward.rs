@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::respond::Response;
-use crate::outbound::dial::BoxStream;
+use crate::outbound::dial::{self, BoxStream};
 use crate::state::Context;
 
 /// Hop-by-hop headers, which are never forwarded.
@@ -33,13 +33,7 @@ pub struct Onward<'a> {
 /// Forwards the request.
 pub async fn forward(context: &Context<'_>, to: Onward<'_>, body: RequestBody) -> ApiResult<Response> {
     let failed = |e: hyper::Error| ApiError::service_unavailable(format!("error trying to reach service: {e}"));
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(to.stream));
-    let (mut sender, connection) = handshake.await.map_err(failed)?;
-    tokio::spawn(async move {
-        if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "forwarded connection failed");
-        }
-    });
+    let mut sender = dial::http1(to.stream).await.map_err(failed)?;
     let upgrades = to.upgrades && context.headers().contains_key(UPGRADE);
     let mut request = Request::new(body);
     *request.method_mut() = context.parts.method.clone();
