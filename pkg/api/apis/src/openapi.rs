@@ -30,11 +30,6 @@ pub fn v3_index() -> serde_json::Value {
     serde_json::json!({ "paths": V3.iter().map(entry).collect::<serde_json::Map<_, _>>() })
 }
 
-/// All v3 documents, by path.
-pub fn v3_documents() -> &'static [Document] {
-    &V3
-}
-
 /// The document of a group version, by its path below `/openapi/v3` (`apis/apps/v1`).
 pub fn v3(path: &str) -> Option<&'static Document> {
     V3.binary_search_by(|d| d.path.cmp(path)).ok().map(|at| &V3[at])

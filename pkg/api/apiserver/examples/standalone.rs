@@ -41,7 +41,7 @@ async fn main() -> Outcome<()> {
         user: "admin",
         auth: UserAuth::Certificate(&leaf),
     };
-    pki::write_private(&dir.join("kubeconfig"), kubeconfig.to_string().as_bytes())?;
+    component_base::durable::write_private(&dir.join("kubeconfig"), kubeconfig.to_string().as_bytes())?;
     let listener = TcpListener::bind((here, port)).await?;
     tracing::info!(port, "serving");
     tokio::select! {

@@ -140,5 +140,5 @@ fn text_of(value: &Value) -> String {
 /// A hash of the storage version and its schema: see [`Resource::form`].
 fn form(storing: &Value) -> String {
     let text = format!("{} {}", storing.str_at("name"), storing.get("schema").unwrap_or(&Value::Null));
-    Sha256::digest(text.as_bytes())[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text.as_bytes())[..8])
 }

@@ -2,13 +2,15 @@
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
-use std::time::Instant;
+use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
+use component_base::rate_limit::TokenBucket;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::{Attributes, Plugin};
 
@@ -41,8 +43,8 @@ enum Scope {
     SourceAndObject,
 }
 
-/// The tokens of each key, and when they were counted.
-type Buckets = HashMap<String, (f64, Instant)>;
+/// The bucket of each key, and its last use: like upstream, a full table drops the least recently used.
+type Buckets = HashMap<String, (TokenBucket, Instant)>;
 
 pub struct EventRateLimit(Vec<(Limit, Mutex<Buckets>)>);
 
@@ -72,17 +74,15 @@ impl Limit {
 
     /// Takes a token; false if there is none.
     fn take(&self, buckets: &mut Buckets, key: &str) -> bool {
-        let (now, burst) = (Instant::now(), f64::from(self.burst.get()));
+        let now = Instant::now();
         if !buckets.contains_key(key) && buckets.len() >= if self.cache_size == 0 { BUCKETS } else { self.cache_size } {
-            let oldest = buckets.iter().min_by_key(|(_, (_, counted))| *counted).map(|(key, _)| key.clone());
+            let oldest = buckets.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| key.clone());
             buckets.remove(&oldest.unwrap_or_default());
         }
-        let (tokens, counted) = buckets.entry(key.to_owned()).or_insert((burst, now));
-        *tokens = burst.min(*tokens + (now - *counted).as_secs_f64() * f64::from(self.qps.get()));
-        *counted = now;
-        let has_one = *tokens >= 1.0;
-        *tokens -= f64::from(u8::from(has_one));
-        has_one
+        let full = TokenBucket::new(Duration::from_secs(1) / self.qps.get(), self.burst.get(), now);
+        let (bucket, used) = buckets.entry(key.to_owned()).or_insert((full, now));
+        *used = now;
+        bucket.try_take(now)
     }
 }
 

@@ -237,7 +237,7 @@ fn aggregated_resource(row: &Resource, served: &Version) -> Value {
 
 /// A strong entity tag.
 pub fn hash_tag(body: &[u8]) -> HeaderValue {
-    let hex: String = Sha256::digest(body).iter().map(|byte| format!("{byte:02X}")).collect();
+    let hex = hex::encode_upper(Sha256::digest(body));
     // Quotes and hexadecimal digits are valid in a header.
     HeaderValue::from_str(&format!("\"{hex}\"")).unwrap_or_else(|_| HeaderValue::from_static("\"\""))
 }

@@ -163,7 +163,7 @@ fn spec(definition: &Definition) -> Value {
 }
 
 fn short(hash: &[u8]) -> String {
-    hash[..8].iter().map(|byte| format!("{byte:02X}")).collect()
+    hex::encode_upper(&hash[..8])
 }
 
 fn pack(hash: String, document: &Value, protobuf: Vec<u8>) -> ApiResult<Packed> {

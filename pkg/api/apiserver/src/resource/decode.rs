@@ -94,7 +94,7 @@ fn summary(bytes: &[u8]) -> String {
     match shown.first() {
         None => "<empty>".to_owned(),
         Some(b'{') => format!("{}{more}", String::from_utf8_lossy(shown)),
-        Some(_) => shown.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + more,
+        Some(_) => hex::encode(shown) + more,
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
+use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -31,7 +32,7 @@ const FIRST_RETRY: Duration = Duration::from_millis(100);
 struct Known {
     remote: Remote,
     next: Instant,
-    retry: Duration,
+    retry: Backoff,
     /// A check is running. Changes during the check cause another one.
     busy: bool,
 }
@@ -137,7 +138,8 @@ fn read(server: &State, known: &mut BTreeMap<String, Known>) {
                 one.next = Instant::now();
             }
             None => {
-                let one = Known { next: Instant::now(), retry: FIRST_RETRY, busy: false, remote };
+                let one =
+                    Known { next: Instant::now(), retry: Backoff::new(FIRST_RETRY, INTERVAL), busy: false, remote };
                 known.insert(one.remote.name.clone(), one);
             }
         }
@@ -185,10 +187,9 @@ async fn settle(server: &State, known: &mut BTreeMap<String, Known>, asked: Remo
     }
     let available = verdict.condition.str_at("status") == "True";
     if available {
-        one.retry = FIRST_RETRY;
+        one.retry.reset();
     } else {
-        one.next = one.next.min(Instant::now() + one.retry);
-        one.retry = (one.retry * 2).min(INTERVAL);
+        one.next = one.next.min(Instant::now() + one.retry.next_delay());
     }
     one.remote.available = available;
     metrics::set_available(&asked.name, Some(available));

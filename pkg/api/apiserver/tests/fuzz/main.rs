@@ -34,7 +34,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 fn told(target: &str, seed: u64, input: &[u8]) -> String {
-    let hex: String = input.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(input);
     format!("target {target}, SEED={seed}, {} bytes: {hex}", input.len())
 }
 

@@ -39,11 +39,6 @@ pub fn role_bindings() -> Vec<Value> {
     namespaced::BINDINGS.iter().map(|(namespace, row)| row.role_binding(namespace)).chain(own).collect()
 }
 
-/// Names of the ServiceAccounts in `kube-system` that individual controllers can run under.
-pub fn controller_names() -> Vec<&'static str> {
-    controllers::CONTROLLERS.iter().map(|(name, _)| *name).collect()
-}
-
 /// Permissions of all nodes. The Node authorizer restricts some of them to the node's own objects.
 pub(crate) fn node_rules() -> Vec<Rule> {
     rules(roles::NODE).iter().map(Rule::from_value).collect()
