@@ -9,7 +9,7 @@
 //! - `server`: assembles the rest
 //! - `connections`: TLS, connection limits, stalled clients
 //! - `requests`: from the connection to the handler
-//! - `admit`: the admission chain; `upkeep`: objects that the server maintains
+//! - `admit`: the admission chain; `controllers`: objects that the server maintains
 //! - `resource` and `nonresource`: request handlers
 //! - `stream`: requests that kubelets, pods and aggregated servers answer
 //! - `state`: the running server, and the context of a request
@@ -20,6 +20,7 @@
 mod admit;
 mod catalogue;
 mod connections;
+mod controllers;
 mod http;
 mod lanes;
 mod nonresource;
@@ -30,13 +31,12 @@ mod resource;
 mod server;
 mod state;
 mod stream;
-mod upkeep;
 
 pub use crate::http::body::{BoxError, RequestBody, ResponseBody};
 pub use admit::ChainHook;
 pub use connections::Bounds;
+pub use controllers::SELECTOR as SERVER_LEASES;
 pub use outbound::{Outbound, webhook_path};
 pub use server::{InProcess, Server};
 pub use state::joining::Joining;
 pub use state::{ClientAuthorities, Component, Config, snapshots};
-pub use upkeep::SELECTOR as SERVER_LEASES;

@@ -13,11 +13,11 @@ use tokio::net::TcpListener;
 use tower::Service;
 
 use crate::connections::{self, Bounds};
+use crate::controllers;
 use crate::http::body::{BoxError, RequestBody, ResponseBody};
 use crate::requests::peer::Peer;
 use crate::requests::pipeline;
 use crate::state::{Component, Config, State};
-use crate::upkeep;
 
 const COMPONENT_CONNECTIONS_MAX: usize = 100;
 
@@ -41,14 +41,14 @@ impl Server {
     /// Writes the bootstrap objects and starts background tasks. The server is ready when this returns. After a
     /// failed write it may be called again.
     pub async fn start(&self) -> apimachinery::ApiResult<()> {
-        upkeep::start(&self.0).await?;
+        controllers::start(&self.0).await?;
         self.0.readiness.set_started();
         Ok(())
     }
 
     /// Checks until shutdown that this server reaches a majority. Call it before [`Self::start`], which needs one.
     pub fn follow_majority(&self) {
-        upkeep::majority::start(&self.0);
+        controllers::majority::start(&self.0);
     }
 
     /// Waits until the server has started and reaches a majority, or until that is not so.

@@ -1,7 +1,7 @@
 //! The kinds that CustomResourceDefinitions define.
 //!
 //! Clients see changes without delay: a request for a kind that is not built in first applies all pending events of the
-//! watch. `upkeep::definitions` does the slow part: conditions, and the deletion of a definition's objects.
+//! watch. `controllers::definitions` does the slow part: conditions, and the deletion of a definition's objects.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -21,7 +21,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::cache::Cache;
-use crate::upkeep::Writer;
+use crate::controllers::Writer;
 
 /// Reads the objects that tokens are bound to.
 pub struct TokenLister(pub Arc<Registry>);

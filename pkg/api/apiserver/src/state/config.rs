@@ -14,9 +14,9 @@ pub struct Config {
     pub registry: Arc<Registry>,
     pub authenticator: Arc<dyn Authenticator>,
     pub authorizer: Arc<dyn Authorizer>,
-    /// RBAC rules, for reviews and the escalation check. `upkeep::authorizers` keeps them up to date.
+    /// RBAC rules, for reviews and the escalation check. `state::feeds` keeps them up to date.
     pub policy: Arc<auth::rbac::Policy>,
-    /// The objects that each node may read. `upkeep::authorizers` keeps them up to date.
+    /// The objects that each node may read. `state::feeds` keeps them up to date.
     pub node_graph: Arc<auth::node::NodeGraph>,
     /// Authenticates bearer tokens, also for TokenReview.
     pub tokens: Arc<auth::authn::BearerToken>,

@@ -1,7 +1,7 @@
 //! Aggregated APIs: group versions that other servers of the cluster serve, registered by APIServices.
 //! Follows `k8s.io/kube-aggregator/pkg/apiserver`.
 //!
-//! `upkeep::availability` queries these servers and publishes the results here. Discovery and OpenAPI only read these
+//! `controllers::availability` queries these servers and publishes the results here. Discovery and OpenAPI only read these
 //! results, so that an unresponsive server delays no client. `stream::aggregated` forwards requests.
 
 mod discovery;
