@@ -3,8 +3,6 @@
 use apimachinery::{Object, duration::human_duration, meta::ObjectExt};
 use serde_json::Value;
 
-use crate::resource::Column;
-
 /// The columns of kinds without more useful ones.
 pub const NAME_AGE: &[Column] = &[Column::NAME, Column::AGE];
 
@@ -60,4 +58,35 @@ pub const NAME_CREATED: &[Column] =
 
 pub fn name_created(object: &Object, _now: i64) -> Vec<Value> {
     vec![object.name().into(), object.meta_str("creationTimestamp").into()]
+}
+
+/// A column of `kubectl get`, as in `meta/v1` `TableColumnDefinition`.
+#[derive(Clone, Copy, Debug)]
+pub struct Column {
+    pub name: &'static str,
+    pub type_: &'static str,
+    pub format: &'static str,
+    pub description: &'static str,
+    /// 0 is always shown, larger numbers with `-o wide`.
+    pub priority: i32,
+}
+
+impl Column {
+    /// A text column that is always shown.
+    pub const fn text(name: &'static str, description: &'static str) -> Self {
+        Self { name, type_: "string", format: "", description, priority: 0 }
+    }
+
+    pub const fn integer(name: &'static str, description: &'static str) -> Self {
+        Self { type_: "integer", ..Self::text(name, description) }
+    }
+
+    /// Shown with `-o wide` only.
+    #[must_use]
+    pub const fn wide(self) -> Self {
+        Self { priority: 1, ..self }
+    }
+
+    pub const NAME: Self = Self { format: "name", ..Self::text("Name", "Unique within its namespace.") };
+    pub const AGE: Self = Self::text("Age", "Time since the object was created.");
 }

@@ -26,6 +26,7 @@ mod auth;
 mod autoscaling;
 mod batch;
 mod certificates;
+mod claim;
 pub mod conditions;
 mod coordination;
 mod core;

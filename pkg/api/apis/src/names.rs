@@ -1,7 +1,9 @@
 //! Checks names that are more complex than a label: domains, paths below domains, segments of URL paths.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::validation::{is_dns1123_subdomain, is_path_segment_name, regex_error};
+use apimachinery::validation::{
+    DNS_LABEL_MAX, DNS_SUBDOMAIN_MAX, is_dns1123_label, is_dns1123_subdomain, is_path_segment_name, regex_error,
+};
 use serde_json::Value;
 
 use crate::check;
@@ -47,4 +49,36 @@ pub fn domain_prefixed_path(errors: &mut ErrorList, path: &Path, value: &str) {
 pub fn map_size(map: &Value) -> usize {
     let entries = map.as_object().into_iter().flatten();
     entries.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum()
+}
+
+/// Checks `<domain>/<path>`; `at` is the path of the field itself.
+pub fn signer_name(errors: &mut ErrorList, at: &Path, name: &str) {
+    const NAME_MAX: usize = DNS_SUBDOMAIN_MAX + 1 + DNS_SUBDOMAIN_MAX + DNS_LABEL_MAX + 1;
+    if name.is_empty() {
+        errors.push(Error::required(at, ""));
+        return;
+    }
+    let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.contains('/')) else {
+        let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
+        errors.push(Error::invalid(at, name, why));
+        return;
+    };
+    if domain.len() > DNS_SUBDOMAIN_MAX {
+        errors.push(Error::too_long(at, DNS_SUBDOMAIN_MAX));
+    }
+    labels(errors, at, domain, is_dns1123_label);
+    if !domain.contains('.') {
+        errors.push(Error::invalid(at, domain, "should be a domain with at least two segments separated by dots"));
+    }
+    labels(errors, at, path, is_dns1123_subdomain);
+    if name.len() > NAME_MAX {
+        errors.push(Error::too_long(at, NAME_MAX));
+    }
+}
+
+fn labels(errors: &mut ErrorList, at: &Path, segment: &str, rule: check::Rule) {
+    for label in segment.split('.') {
+        let reasons = rule(label).into_iter().map(|e| format!("validating label {label:?}: {e}"));
+        errors.extend(reasons.map(|why| Error::invalid(at, segment, why)));
+    }
 }

@@ -1,5 +1,6 @@
 //! Quantities inside trees: parses them for comparison, and converts them to canonical form (`1000m` is stored as `1`).
 
+use apimachinery::field::Path;
 use apimachinery::quantity::Quantity;
 use serde_json::{Map, Value};
 
@@ -44,4 +45,12 @@ fn is_short_canonical(text: &str) -> bool {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let unit_fits = matches!(&text[digits..], "" | "m" | "Ki" | "Mi" | "Gi" | "Ti" | "k" | "M" | "G" | "T");
     (1..=3).contains(&digits) && !text.starts_with('0') && unit_fits
+}
+
+/// Warns about a fractional number of bytes.
+pub fn warn_if_fractional(warnings: &mut Vec<String>, at: impl FnOnce() -> Path, value: &Value) {
+    if parse(value).is_some_and(|amount| !amount.is_whole()) {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        warnings.push(format!("{}: fractional byte value {text:?} is invalid, must be an integer", at()));
+    }
 }

@@ -10,6 +10,7 @@ use apimachinery::{GroupVersionKind, Object, UserInfo, field::ErrorList};
 pub use model::{Subresource, SubresourceUpdate, Verbs};
 use serde_json::Value;
 
+pub use crate::cells::Column;
 use crate::reset_fields;
 
 /// The label of a field for field selectors, and its reader.
@@ -104,37 +105,6 @@ impl Row {
     pub const fn review(self) -> Self {
         Self { verbs: Verbs::CREATE, virtual_resource: true, ..self }
     }
-}
-
-/// A column of `kubectl get`, as in `meta/v1` `TableColumnDefinition`.
-#[derive(Clone, Copy, Debug)]
-pub struct Column {
-    pub name: &'static str,
-    pub type_: &'static str,
-    pub format: &'static str,
-    pub description: &'static str,
-    /// 0 is always shown, larger numbers with `-o wide`.
-    pub priority: i32,
-}
-
-impl Column {
-    /// A text column that is always shown.
-    pub const fn text(name: &'static str, description: &'static str) -> Self {
-        Self { name, type_: "string", format: "", description, priority: 0 }
-    }
-
-    pub const fn integer(name: &'static str, description: &'static str) -> Self {
-        Self { type_: "integer", ..Self::text(name, description) }
-    }
-
-    /// Shown with `-o wide` only.
-    #[must_use]
-    pub const fn wide(self) -> Self {
-        Self { priority: 1, ..self }
-    }
-
-    pub const NAME: Self = Self { format: "name", ..Self::text("Name", "Unique within its namespace.") };
-    pub const AGE: Self = Self::text("Age", "Time since the object was created.");
 }
 
 /// Validates an object (and for updates the previous one) against its Namespace.

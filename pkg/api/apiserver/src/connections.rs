@@ -16,8 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
-use crate::http::body::RequestBody;
-use crate::http::received::receive;
+use crate::http::body::{RequestBody, receive};
 use crate::requests::peer::Peer;
 use crate::requests::pipeline::{self, Patient};
 use crate::state::{Component, State};

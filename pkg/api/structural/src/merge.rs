@@ -4,11 +4,7 @@ use apimachinery::patch::{Element, ListType, MapType, MergeField, MergeSchema, S
 use serde_json::Value;
 
 use crate::schemas::Schemas;
-use crate::table::{Flags, Id, Kind, Node, Table, Values};
-
-pub fn type_id(id: Id) -> TypeId {
-    TypeId(id.number())
-}
+use crate::table::{Flags, Id, Kind, Node, Table, Values, type_id};
 
 impl MergeSchema for Schemas {
     fn field(&self, of: TypeId, name: &str) -> Option<MergeField<'_>> {

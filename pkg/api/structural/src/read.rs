@@ -8,8 +8,7 @@ use apimachinery::tree::Tree;
 use cel::pattern::Pattern;
 use serde_json::{Value, json};
 
-use crate::rules::Rule;
-use crate::table::{Flags, Float, Id, Kind, Limit, Name, Node, Table, Values};
+use crate::table::{Flags, Float, Id, Kind, Limit, Name, Node, Rule, Table, Values};
 use crate::{EMBEDDED, INT_OR_STRING, PRESERVE, format};
 
 /// Nesting limit for components; deeper ones are treated as recursive.

@@ -11,38 +11,8 @@ use serde_json::Value;
 
 use crate::path;
 use crate::place::ValuePath;
-use crate::table::{Flags, Id, Table};
+use crate::table::{Flags, Id, Rule, Table};
 use crate::types::declare;
-
-/// A rule as declared.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Rule {
-    expression: Box<str>,
-    message: Box<str>,
-    message_expression: Box<str>,
-    reason: Box<str>,
-    field_path: Box<str>,
-    /// Whether it is evaluated even if there was no old value.
-    optional_old: bool,
-}
-
-impl Rule {
-    pub fn new(rule: &Value) -> Self {
-        Self {
-            expression: rule.text("rule").trim().into(),
-            message: rule.text("message").trim().into(),
-            message_expression: rule.text("messageExpression").trim().into(),
-            reason: rule.text("reason").into(),
-            field_path: rule.text("fieldPath").into(),
-            optional_old: rule.flag("optionalOldSelf"),
-        }
-    }
-
-    /// The name of the rule in errors.
-    fn name(&self) -> &str {
-        if self.message.is_empty() { &self.expression } else { &self.message }
-    }
-}
 
 /// A compiled rule.
 #[derive(Debug)]

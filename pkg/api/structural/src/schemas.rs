@@ -10,13 +10,12 @@ use serde_json::Value;
 
 use crate::embedded::{self, Metadata};
 use crate::lists::duplicates;
-use crate::merge::type_id;
 use crate::object_meta::OBJECT_META;
 use crate::prune::prune;
 use crate::read::{Reader, SchemaPosition};
 use crate::rules::{Findings, Programs, evaluate};
 use crate::scale::Scale;
-use crate::table::{Flags, Id, Table};
+use crate::table::{Flags, Id, Table, type_id};
 
 /// The schemas of all versions of a kind in one compact table, built once per version of its definition.
 #[derive(Debug)]

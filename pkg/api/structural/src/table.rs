@@ -7,11 +7,10 @@
 use std::fmt;
 use std::num::NonZeroU32;
 
-use apimachinery::patch::ListType;
+use apimachinery::patch::{ListType, TypeId};
+use apimachinery::tree::Tree;
 use cel::pattern::Pattern;
 use serde_json::Value;
-
-use crate::rules::Rule;
 
 /// The number of a schema in its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -278,4 +277,38 @@ impl Names {
         self.text.shrink_to_fit();
         self.ends.shrink_to_fit();
     }
+}
+
+/// A rule as declared.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Rule {
+    pub expression: Box<str>,
+    pub message: Box<str>,
+    pub message_expression: Box<str>,
+    pub reason: Box<str>,
+    pub field_path: Box<str>,
+    /// Whether it is evaluated even if there was no old value.
+    pub optional_old: bool,
+}
+
+impl Rule {
+    pub fn new(rule: &Value) -> Self {
+        Self {
+            expression: rule.text("rule").trim().into(),
+            message: rule.text("message").trim().into(),
+            message_expression: rule.text("messageExpression").trim().into(),
+            reason: rule.text("reason").into(),
+            field_path: rule.text("fieldPath").into(),
+            optional_old: rule.flag("optionalOldSelf"),
+        }
+    }
+
+    /// The name of the rule in errors.
+    pub fn name(&self) -> &str {
+        if self.message.is_empty() { &self.expression } else { &self.message }
+    }
+}
+
+pub fn type_id(id: Id) -> TypeId {
+    TypeId(id.number())
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::row;
 use crate::cells::age;
 use crate::check;
-use crate::core::claim;
+use crate::claim;
 use crate::intstr;
 use crate::podspec::defaults::default_claim_spec;
 use crate::podspec::validate_pod_template;

@@ -7,8 +7,9 @@ use apimachinery::validation::is_dns1123_subdomain;
 use apimachinery::{Object, meta::ObjectExt};
 use pki::inspect::{Block, certificate_facts, pem_blocks};
 
-use super::{GROUP, signer_name};
+use super::GROUP;
 use crate::check;
+use crate::names::signer_name;
 use crate::resource::{Column, Functions, Row};
 use crate::tree::Tree;
 

@@ -7,10 +7,11 @@ use base64::Engine;
 use pki::inspect::{CertificateFacts, KeyKind, RequestFault, certificate_facts, pem_blocks, request_facts};
 use serde_json::Value;
 
-use super::{GROUP, signer_name};
+use super::GROUP;
 use crate::cells::{NAME_AGE, name_age};
 use crate::check;
 use crate::conditions;
+use crate::names::signer_name;
 use crate::podspec::projected::user_annotations;
 use crate::resource::{Functions, Row, Subresource};
 use crate::tree::{Fill, Tree};

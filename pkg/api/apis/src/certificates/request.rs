@@ -7,8 +7,9 @@ use base64::Engine;
 use pki::inspect::{certificate_facts, pem_blocks};
 use serde_json::{Value, json};
 
-use super::{GROUP, signer_name};
+use super::GROUP;
 use crate::cells::age;
+use crate::names::signer_name;
 use crate::resource::{Column, Functions, Row, Subresource, SubresourceUpdate, Verbs};
 use crate::strategy::{keep, keep_nested, path_segment_name};
 use crate::tree::{Fill, Tree};

@@ -5,8 +5,8 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::is_qualified_name;
 use serde_json::Value;
 
-use super::claim::{self, CLASS_ANNOTATION};
 use crate::check;
+use crate::claim::{self, CLASS_ANNOTATION};
 use crate::podspec::resources::is_native;
 use crate::quantity;
 use crate::tree::{Fill, Tree};

@@ -1,6 +1,5 @@
 //! Rows of the core group. Follows `k8s.io/kubernetes/pkg/apis/core`.
 
-pub mod claim;
 mod claim_update;
 mod config;
 pub(crate) mod controller;

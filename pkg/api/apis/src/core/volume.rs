@@ -5,9 +5,9 @@ use apimachinery::validation::is_dns1123_subdomain;
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::{Map, Value};
 
-use super::claim::{CLASS_ANNOTATION, VOLUME_MODES, access_modes, annotation_warning, positive};
 use super::claim_update::basic_quantity;
 use crate::check;
+use crate::claim::{CLASS_ANNOTATION, VOLUME_MODES, access_modes, annotation_warning, positive};
 use crate::podspec::warnings::{new_node_label, node_terms, source_warnings};
 use crate::podspec::{affinity, volume_sources};
 use crate::tree::Tree;

@@ -3,9 +3,9 @@
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::{Value, json};
 
-use super::claim::{self, ACCESS_MODES};
 use super::{claim_update, volume};
 use crate::cells::age;
+use crate::claim::{self, ACCESS_MODES};
 use crate::podspec::defaults::{default_claim_volume, default_remote_volume};
 use crate::quantity::canonical_quantities;
 use crate::resource::{Column, Functions, Row, Subresource};

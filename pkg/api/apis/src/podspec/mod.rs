@@ -14,6 +14,7 @@ pub mod resources;
 pub mod security;
 pub mod validate;
 pub mod volume;
+mod volume_files;
 mod volume_remote;
 pub mod volume_sources;
 pub mod warnings;

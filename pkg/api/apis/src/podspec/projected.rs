@@ -7,9 +7,9 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::{is_dns1123_subdomain, is_domain_prefixed_key};
 use serde_json::Value;
 
-use super::volume_sources::{downward_files, file_path, keys_to_paths, mode};
-use crate::certificates::signer_name;
+use super::volume_files::{downward_files, file_path, keys_to_paths, mode};
 use crate::check;
+use crate::names::signer_name;
 use crate::tree::Tree;
 
 /// The files of one volume, which must not overlap.

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use registry::{Call, Change};
 use serde_json::{Value, json};
 
-use super::endpoints;
+use super::endpoints::{self, SERVICE};
 use super::writer::{Pending, Writer, all};
 use crate::state::{Config, State};
 
@@ -29,7 +29,6 @@ const PRIORITY_CLASSES: [(&str, i64, &str); 2] = [
     ),
 ];
 const RBAC: &str = "rbac.authorization.k8s.io";
-const SERVICE: &str = "kubernetes";
 
 /// Creates missing objects and corrects those that must have a specific content, in the order of their dependencies.
 pub async fn write(server: &State) -> ApiResult<()> {
@@ -73,11 +72,6 @@ pub async fn restore(server: &State) -> ApiResult<()> {
 
 pub async fn publish_authorities(server: &State) -> ApiResult<()> {
     Writer::of(server).client_authorities(&server.config).await
-}
-
-/// Sets the endpoints of the `kubernetes` Service.
-pub async fn write_endpoints(server: &State, addresses: &BTreeSet<String>) -> ApiResult<()> {
-    Writer::of(server).endpoints(&server.config, addresses).await
 }
 
 /// Updates the rules of aggregating ClusterRoles.
@@ -212,41 +206,7 @@ impl Writer<'_> {
             tracing::warn!("this server offers the API on a loopback address: pods cannot reach it");
             return Ok(());
         }
-        self.endpoints(config, addresses).await
-    }
-
-    /// The endpoints of the `kubernetes` Service.
-    async fn endpoints(&self, config: &Config, addresses: &BTreeSet<String>) -> ApiResult<()> {
-        let port = json!([{ "name": "https", "port": config.secure_port, "protocol": "TCP" }]);
-        let plain: Vec<Value> = addresses.iter().map(|address| json!({ "ip": address })).collect();
-        self.replace(
-            "",
-            "endpoints",
-            json!({
-                "apiVersion": "v1", "kind": "Endpoints",
-                "metadata": {
-                    "name": SERVICE, "namespace": "default",
-                    "labels": { "endpointslice.kubernetes.io/skip-mirror": "true" },
-                },
-                "subsets": [{ "addresses": plain, "ports": port }],
-            }),
-        )
-        .await?;
-        let ready = |address| json!({ "addresses": [address], "conditions": { "ready": true } });
-        self.replace(
-            "discovery.k8s.io",
-            "endpointslices",
-            json!({
-                "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
-                "metadata": {
-                    "name": SERVICE, "namespace": "default", "labels": { "kubernetes.io/service-name": SERVICE },
-                },
-                "addressType": if config.advertise_address.is_ipv4() { "IPv4" } else { "IPv6" },
-                "endpoints": addresses.iter().map(ready).collect::<Vec<_>>(),
-                "ports": port,
-            }),
-        )
-        .await
+        endpoints::write(self, config, addresses).await
     }
 }
 

@@ -16,9 +16,10 @@ use registry::{DeleteOptions, Selection, WatchQuery};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::bootstrap;
 use super::writer::Writer;
-use crate::state::State;
+use crate::state::{Config, State};
+
+pub const SERVICE: &str = "kubernetes";
 
 const GROUP: &str = "coordination.k8s.io";
 const NAMESPACE: &str = "kube-system";
@@ -208,13 +209,49 @@ async fn publish(server: &State, addresses: &BTreeSet<String>) -> ApiResult<()> 
     if published == *addresses {
         return Ok(());
     }
-    bootstrap::write_endpoints(server, addresses).await
+    write(&Writer::of(server), &server.config, addresses).await
 }
 
 fn published_in(slice: &Value) -> Vec<String> {
     let endpoints = slice.array_at("endpoints").iter();
     let addresses = endpoints.flat_map(|endpoint| endpoint.array_at("addresses").iter());
     addresses.filter_map(|address| address.as_str().map(str::to_owned)).collect()
+}
+
+/// Sets the endpoints of the `kubernetes` Service.
+pub async fn write(writer: &Writer<'_>, config: &Config, addresses: &BTreeSet<String>) -> ApiResult<()> {
+    let port = json!([{ "name": "https", "port": config.secure_port, "protocol": "TCP" }]);
+    let plain: Vec<Value> = addresses.iter().map(|address| json!({ "ip": address })).collect();
+    writer
+        .replace(
+            "",
+            "endpoints",
+            json!({
+                "apiVersion": "v1", "kind": "Endpoints",
+                "metadata": {
+                    "name": SERVICE, "namespace": "default",
+                    "labels": { "endpointslice.kubernetes.io/skip-mirror": "true" },
+                },
+                "subsets": [{ "addresses": plain, "ports": port }],
+            }),
+        )
+        .await?;
+    let ready = |address| json!({ "addresses": [address], "conditions": { "ready": true } });
+    writer
+        .replace(
+            "discovery.k8s.io",
+            "endpointslices",
+            json!({
+                "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+                "metadata": {
+                    "name": SERVICE, "namespace": "default", "labels": { "kubernetes.io/service-name": SERVICE },
+                },
+                "addressType": if config.advertise_address.is_ipv4() { "IPv4" } else { "IPv6" },
+                "endpoints": addresses.iter().map(ready).collect::<Vec<_>>(),
+                "ports": port,
+            }),
+        )
+        .await
 }
 
 #[cfg(test)]

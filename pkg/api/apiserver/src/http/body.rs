@@ -6,12 +6,13 @@ use std::task::{Context, Poll};
 use apimachinery::{ApiError, ApiResult};
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
+use http::Request;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
 
-use super::received::Received;
+use super::received::{Received, Unread};
 
 pub use component_base::http::BoxError;
 
@@ -174,4 +175,14 @@ impl http_body::Body for ResponseBody {
             Kind::Foreign(body) => body.size_hint(),
         }
     }
+}
+
+/// Wraps the request's body; `None` if it is empty.
+pub fn receive(request: Request<Incoming>) -> (Request<RequestBody>, Option<Unread>) {
+    if http_body::Body::is_end_stream(request.body()) {
+        return (request.map(RequestBody::Network), None);
+    }
+    let (parts, body) = request.into_parts();
+    let (body, unread) = Received::new(body, &parts.headers);
+    (Request::from_parts(parts, RequestBody::Received(body)), Some(unread))
 }

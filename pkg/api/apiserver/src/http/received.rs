@@ -9,14 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONNECTION, EXPECT};
-use http::{HeaderValue, Request, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-
-use super::body::RequestBody;
-use super::respond::Response;
 
 /// Upstream skips as much.
 const REST_MAX: usize = 256 << 10;
@@ -43,21 +40,9 @@ struct Rest {
     begun: bool,
 }
 
-/// Wraps the request's body; `None` if it is empty.
-pub fn receive(request: Request<Incoming>) -> (Request<RequestBody>, Option<Unread>) {
-    if request.body().is_end_stream() {
-        return (request.map(RequestBody::Network), None);
-    }
-    let unread = Unread::default();
-    let waits = request.headers().contains_key(EXPECT);
-    let place = unread.clone();
-    let wrap = |body| RequestBody::Received(Received { body: Some(body), ended: false, begun: !waits, unread: place });
-    (request.map(wrap), Some(unread))
-}
-
 impl Unread {
     /// Skips the rest of the body, or announces in the response that the connection closes.
-    pub async fn settle(self, response: &mut Response) {
+    pub async fn settle<B>(self, response: &mut Response<B>) {
         let rest = self.0.lock().take();
         let Some(rest) = rest.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS) else { return };
         let size = rest.body.size_hint();
@@ -92,6 +77,12 @@ async fn skip(mut body: Incoming, limit: usize) -> bool {
 }
 
 impl Received {
+    pub fn new(body: Incoming, headers: &HeaderMap) -> (Self, Unread) {
+        let unread = Unread::default();
+        let begun = !headers.contains_key(EXPECT);
+        (Self { body: Some(body), ended: false, begun, unread: unread.clone() }, unread)
+    }
+
     pub fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         self.begun = true;
         let Some(body) = self.body.as_mut().filter(|_| !self.ended) else { return Poll::Ready(None) };

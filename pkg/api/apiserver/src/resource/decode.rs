@@ -11,7 +11,6 @@ use serde_json::Value;
 
 use super::expected::Expected;
 use super::go::not_registered;
-use super::options::{FieldValidation, field_validation};
 use super::render::go_package;
 use crate::http::body::RequestBody;
 use crate::http::negotiate;
@@ -276,4 +275,25 @@ fn other_kind(given: &GroupVersionKind, kind: &GroupVersionKind) -> ApiError {
     };
     let (named, version) = (&given.kind, &given.version);
     ApiError::bad_request(format!("{named} in version {version:?} cannot be handled as a {}: {why}", kind.kind))
+}
+
+/// How to handle unknown and duplicate fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FieldValidation {
+    Ignore,
+    Warn,
+    Strict,
+}
+
+pub const VALIDATIONS: [(&str, FieldValidation); 4] = [
+    ("", FieldValidation::Warn),
+    ("Ignore", FieldValidation::Ignore),
+    ("Strict", FieldValidation::Strict),
+    ("Warn", FieldValidation::Warn),
+];
+
+/// The `fieldValidation` option. `options::check_write` has refused unknown values.
+pub fn field_validation(context: &Context<'_>) -> FieldValidation {
+    let asked = context.query.get("fieldValidation");
+    VALIDATIONS.iter().find(|(name, _)| *name == asked).map_or(FieldValidation::Warn, |(_, mode)| *mode)
 }

@@ -6,7 +6,8 @@ use http::StatusCode;
 use registry::{Found, ListError, ListPage};
 use serde_json::{Map, Value, json};
 
-use super::render::{self, api_version, needed_tree, partial};
+use super::partial::partial;
+use super::render::{self, api_version, needed_tree};
 use super::{options, splice, table, untyped};
 use crate::http::negotiate::{Form, Media};
 use crate::http::respond::{self, Response};

@@ -8,6 +8,7 @@ mod go;
 mod list;
 mod options;
 mod pace;
+mod partial;
 mod patch;
 mod render;
 mod reviews;

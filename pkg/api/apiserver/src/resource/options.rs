@@ -12,32 +12,11 @@ use serde_json::{Map, Value};
 use crate::http::body::RequestBody;
 use crate::state::{Context, META};
 
-use super::decode;
-
-/// How to handle unknown and duplicate fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FieldValidation {
-    Ignore,
-    Warn,
-    Strict,
-}
+use super::decode::{self, VALIDATIONS};
 
 /// The error for invalid options of this kind.
 pub fn invalid(kind: &str, error: field::Error) -> ApiError {
     ApiError::invalid(&GroupVersionKind::new(META, "v1", kind), "", &vec![error])
-}
-
-const VALIDATIONS: [(&str, FieldValidation); 4] = [
-    ("", FieldValidation::Warn),
-    ("Ignore", FieldValidation::Ignore),
-    ("Strict", FieldValidation::Strict),
-    ("Warn", FieldValidation::Warn),
-];
-
-/// The `fieldValidation` option. [`check_write`] has refused unknown values.
-pub fn field_validation(context: &Context<'_>) -> FieldValidation {
-    let asked = context.query.get("fieldValidation");
-    VALIDATIONS.iter().find(|(name, _)| *name == asked).map_or(FieldValidation::Warn, |(_, mode)| *mode)
 }
 
 /// Validates the options of a create, update or patch request and reports all errors at once. Other verbs do not have

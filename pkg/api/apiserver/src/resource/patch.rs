@@ -7,10 +7,10 @@ use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::decode::{Misfit, Repeated, media_type, settle, unsupported};
+use super::decode::{FieldValidation, Misfit, Repeated, field_validation, media_type, settle, unsupported};
 use super::expected::Expected;
 use super::go;
-use super::options::{FieldValidation, field_validation, invalid};
+use super::options::invalid;
 use crate::state::Context;
 
 enum Operation {

@@ -14,6 +14,7 @@ use schema::Type;
 use schema::protobuf::{self, Envelope};
 use serde_json::{Value, json};
 
+use super::partial::{malformed, partial, put_partial};
 use super::table;
 use crate::http::negotiate::{Form, Format, Media, MetaVersion, Offer, negotiate_offer};
 use crate::http::respond::{self, Response};
@@ -131,11 +132,6 @@ pub fn go_type(found: Found<'_>, suffix: &str) -> String {
     format!("*{}.{}{suffix}", go_package(found.resource.group), found.resource.kind)
 }
 
-/// The error for stored bytes that are not compact JSON.
-pub fn malformed() -> ApiError {
-    ApiError::internal("a stored object is not JSON")
-}
-
 /// A cursor before the metadata of a stored object, which always has some.
 fn at_metadata(body: &[u8]) -> ApiResult<Cursor<'_>> {
     let mut cursor = Cursor::new(body);
@@ -163,29 +159,12 @@ pub fn is_partial_message(found: Found<'_>, media: Media) -> bool {
         && matches!(media.form, Form::Partial | Form::PartialList)
 }
 
-/// Appends a PartialObjectMetadata with this JSON as its metadata.
-pub fn put_partial(metadata: &[u8], version: MetaVersion, out: &mut Vec<u8>) {
-    for piece in [r#"{"apiVersion":""#, version.api_version(), r#"","kind":"PartialObjectMetadata","metadata":"#] {
-        out.extend_from_slice(piece.as_bytes());
-    }
-    out.extend_from_slice(metadata);
-    out.push(b'}');
-}
-
 /// A stored object as a tree in the requested version; only its metadata if the client wants no more.
 pub fn needed_tree(found: Found<'_>, body: &[u8], media: Media) -> ApiResult<Value> {
     match media.form {
         Form::Partial | Form::PartialList if found.is_stored_form() => tree_of(found, &cut(body, media.version)?),
         _ => tree_of(found, body),
     }
-}
-
-/// The object's metadata without its content.
-pub fn partial(tree: &Value, version: MetaVersion) -> Value {
-    json!({
-        "apiVersion": version.api_version(), "kind": "PartialObjectMetadata",
-        "metadata": tree.at("metadata").cloned().unwrap_or_else(|| json!({})),
-    })
 }
 
 /// The `apiVersion` of objects at this endpoint.

@@ -7,7 +7,7 @@ use model::Column;
 use registry::{Found, StoredObject};
 use serde_json::{Map, Value, json};
 
-use super::render::{malformed, partial, put_partial};
+use super::partial::{malformed, partial, put_partial};
 use super::splice;
 use crate::http::negotiate::MetaVersion;
 use crate::state::Context;

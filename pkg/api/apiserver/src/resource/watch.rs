@@ -20,7 +20,8 @@ use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::pace::Pace;
-use super::render::{self, api_version, needed_tree, partial};
+use super::partial::partial;
+use super::render::{self, api_version, needed_tree};
 use super::{options, table};
 use crate::http::body::{BoxError, ResponseBody};
 use crate::http::negotiate::{Form, Format, Media};

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use apimachinery::fields::FieldSelector;
 
-use super::graph::{Kind, NodeGraph};
+use super::graph::NodeGraph;
 use super::node_of;
+use super::references::Kind;
 use crate::Attributes;
 use crate::authz::{Authorizer, Decision};
 use crate::bootstrap;

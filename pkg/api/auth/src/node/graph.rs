@@ -10,21 +10,7 @@ use apimachinery::meta::ObjectExt;
 use parking_lot::RwLock;
 use serde_json::Value;
 
-use super::references::{Target, of_pod, of_volume};
-
-/// The kinds of objects that nodes ask for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
-    Pod,
-    Secret,
-    ConfigMap,
-    ServiceAccount,
-    Claim,
-    Volume,
-    ResourceClaim,
-    VolumeAttachment,
-    ResourceSlice,
-}
+use super::references::{Kind, Target, of_pod, of_volume};
 
 /// Updated whenever a Pod, PersistentVolume, VolumeAttachment or ResourceSlice changes.
 #[derive(Default)]

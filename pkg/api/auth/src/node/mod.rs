@@ -6,7 +6,8 @@ mod graph;
 mod references;
 
 pub use authorizer::NodeAuthorizer;
-pub use graph::{Kind, NodeGraph};
+pub use graph::NodeGraph;
+pub use references::Kind;
 
 use apimachinery::UserInfo;
 

@@ -4,7 +4,19 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::graph::Kind;
+/// The kinds of objects that nodes ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Kind {
+    Pod,
+    Secret,
+    ConfigMap,
+    ServiceAccount,
+    Claim,
+    Volume,
+    ResourceClaim,
+    VolumeAttachment,
+    ResourceSlice,
+}
 
 /// A namespaced object: kind, namespace, name.
 pub type Target = (Kind, String, String);

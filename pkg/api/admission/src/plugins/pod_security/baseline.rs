@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::checks::{Finding, added_capabilities, bad_containers, finding, is_true, text};
 use super::level::Version;
-use super::visit::{Pod, containers, context, plural, quoted};
+use super::visit::{
+    Finding, Pod, added_capabilities, bad_containers, containers, context, finding, is_true, plural, quoted, text,
+};
 
 pub fn host_namespaces(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     let set: Vec<String> = ["hostNetwork", "hostPID", "hostIPC"]

@@ -5,15 +5,9 @@
 //! ignore the field: root in the pod is root on their node. The relaxation would require proof that the cluster has no
 //! such agent.
 
-use apimachinery::meta::ObjectExt;
-use serde_json::Value;
-
 use super::level::{Level, LevelVersion, Version};
-use super::visit::Pod;
+use super::visit::{Finding, Pod};
 use super::{baseline, restricted};
-
-/// Why a pod does not meet a standard: reason and detail.
-pub type Finding = (String, String);
 
 /// A check, the level that it belongs to, and the minor version that introduced it.
 struct Check {
@@ -53,29 +47,6 @@ pub fn violations(pod: &Pod<'_>, wanted: LevelVersion) -> Option<String> {
         .map(|(reason, detail)| if detail.is_empty() { reason } else { format!("{reason} ({detail})") })
         .collect();
     (!findings.is_empty()).then(|| findings.join(", "))
-}
-
-pub fn finding(reason: impl Into<String>, detail: impl Into<String>) -> Option<Finding> {
-    Some((reason.into(), detail.into()))
-}
-
-pub fn text(value: Option<&Value>) -> &str {
-    value.and_then(Value::as_str).unwrap_or("")
-}
-
-pub fn is_true(value: Option<&Value>) -> bool {
-    value.and_then(Value::as_bool) == Some(true)
-}
-
-/// Names of the containers for which `bad` is true.
-pub fn bad_containers<'a>(pod: &Pod<'a>, bad: impl Fn(&'a Value) -> bool) -> Vec<&'a str> {
-    pod.containers().filter(|(_, container)| bad(container)).map(|(name, _)| name).collect()
-}
-
-/// Capabilities that a container adds beyond `allowed`.
-pub fn added_capabilities<'a>(container: &'a Value, allowed: &[&str]) -> Vec<&'a str> {
-    let added = container.array_at("securityContext/capabilities/add").iter().filter_map(Value::as_str);
-    added.filter(|capability| !allowed.contains(capability)).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! One row per rule: the findings of baseline and restricted for a pod that breaks only that rule.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::checks::{Finding, added_capabilities, bad_containers, finding, text};
 use super::level::Version;
-use super::visit::{Pod, containers, context, plural, quoted};
+use super::visit::{
+    Finding, Pod, added_capabilities, bad_containers, containers, context, finding, plural, quoted, text,
+};
 
 pub fn allow_privilege_escalation(pod: &Pod<'_>, version: Version) -> Option<Finding> {
     if version.at_least(25) && pod.is_windows() {

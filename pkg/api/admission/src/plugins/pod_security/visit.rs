@@ -57,3 +57,29 @@ pub fn quoted(texts: &[&str]) -> String {
 pub fn plural<'a>(one: &'a str, many: &'a str, count: usize) -> &'a str {
     if count == 1 { one } else { many }
 }
+
+/// Why a pod does not meet a standard: reason and detail.
+pub type Finding = (String, String);
+
+pub fn finding(reason: impl Into<String>, detail: impl Into<String>) -> Option<Finding> {
+    Some((reason.into(), detail.into()))
+}
+
+pub fn text(value: Option<&Value>) -> &str {
+    value.and_then(Value::as_str).unwrap_or("")
+}
+
+pub fn is_true(value: Option<&Value>) -> bool {
+    value.and_then(Value::as_bool) == Some(true)
+}
+
+/// Names of the containers for which `bad` is true.
+pub fn bad_containers<'a>(pod: &Pod<'a>, bad: impl Fn(&'a Value) -> bool) -> Vec<&'a str> {
+    pod.containers().filter(|(_, container)| bad(container)).map(|(name, _)| name).collect()
+}
+
+/// Capabilities that a container adds beyond `allowed`.
+pub fn added_capabilities<'a>(container: &'a Value, allowed: &[&str]) -> Vec<&'a str> {
+    let added = container.array_at("securityContext/capabilities/add").iter().filter_map(Value::as_str);
+    added.filter(|capability| !allowed.contains(capability)).collect()
+}

@@ -1,16 +1,25 @@
 //! Checks changes of services. Addresses and families can only be added or removed at the end of their lists.
 
+use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
 use serde_json::Value;
 
-use super::families::contradictions;
 use super::update::needs_health_port;
-use super::validate::{balancer_class, is_headless};
+use super::validate::{balancer_class, check_service, contradictions, is_headless};
 use crate::tree::Tree;
+
+pub fn update(new: &Object, old: &Object) -> ErrorList {
+    let mut errors = ErrorList::new();
+    let at = Path::new("spec");
+    let (spec, before) = (new.field("spec"), old.field("spec"));
+    validate(&mut errors, &at, spec, before);
+    check_service(&mut errors, new, before);
+    errors
+}
 
 const FIXED: &str = "may not change once set";
 
-pub fn validate(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Value) {
+fn validate(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Value) {
     let both = [spec, before];
     if !both.iter().any(|s| s.text("type") == "ExternalName") {
         if !both.iter().all(|s| is_headless(s)) {

@@ -17,15 +17,6 @@ fn is_by_hand(spec: &impl Tree) -> bool {
     spec.text("clusterIP") == "None" && spec.field("selector").as_object().is_none_or(Map::is_empty)
 }
 
-/// The addresses that do not match the family at the same index: index, address, family.
-pub fn contradictions(spec: &impl Tree) -> impl Iterator<Item = (usize, &str, &str)> {
-    let pairs = spec.texts("clusterIPs").zip(spec.texts("ipFamilies")).enumerate();
-    let pairs = pairs.map(|(i, (ip, family))| (i, ip, family));
-    pairs.filter(|(_, ip, family)| {
-        *ip != "None" && Family::from_name(family).is_some_and(|family| (family == Family::V6) != ip.contains(':'))
-    })
-}
-
 /// Sets `ipFamilyPolicy` and `ipFamilies`. `old` is the Service before an update, and `served` has the families of the
 /// cluster, the primary one first. Returns the errors of a Service that the cluster cannot serve; previously accepted
 /// values may stay, so that it can still be changed.

@@ -41,7 +41,7 @@ pub const ROW: Row = Row {
         prepare_for_create,
         prepare_for_update: update::prepare,
         validate: validate::service,
-        validate_update: validate::update,
+        validate_update: changes::update,
         validate_status_update: validate::status_update,
         validate_name: label_name,
         warnings,

@@ -7,9 +7,9 @@ use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name};
+use families::Family;
 use serde_json::{Value, json};
 
-use super::families::contradictions;
 use super::update::needs_health_port;
 use crate::addresses::{legacy_cidr, legacy_ip, sloppy_ip};
 use crate::check;
@@ -25,7 +25,7 @@ pub fn service(service: &Object) -> ErrorList {
 }
 
 /// `before` is the spec before an update, whose addresses may stay unchanged.
-fn check_service(errors: &mut ErrorList, service: &Object, before: &Value) {
+pub fn check_service(errors: &mut ErrorList, service: &Object, before: &Value) {
     let (at, spec) = (Path::new("spec"), service.field("spec"));
     topology_annotations(errors, service.field("metadata").field("annotations"));
     let kind = spec.text("type");
@@ -348,15 +348,6 @@ fn traffic(errors: &mut ErrorList, at: &Path, spec: &Value, kind: &str) {
     check::optional_choice(errors, at, spec, "trafficDistribution", distributions);
 }
 
-pub fn update(new: &Object, old: &Object) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let at = Path::new("spec");
-    let (spec, before) = (new.field("spec"), old.field("spec"));
-    super::changes::validate(&mut errors, &at, spec, before);
-    check_service(&mut errors, new, before);
-    errors
-}
-
 pub fn status_update(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
     let at = Path::new("status").child("loadBalancer").child("ingress");
@@ -392,4 +383,13 @@ pub fn status_update(new: &Object, old: &Object) -> ErrorList {
         }
     }
     errors
+}
+
+/// The addresses that do not match the family at the same index: index, address, family.
+pub fn contradictions(spec: &impl Tree) -> impl Iterator<Item = (usize, &str, &str)> {
+    let pairs = spec.texts("clusterIPs").zip(spec.texts("ipFamilies")).enumerate();
+    let pairs = pairs.map(|(i, (ip, family))| (i, ip, family));
+    pairs.filter(|(_, ip, family)| {
+        *ip != "None" && Family::from_name(family).is_some_and(|family| (family == Family::V6) != ip.contains(':'))
+    })
 }

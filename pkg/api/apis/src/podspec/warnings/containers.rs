@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use apimachinery::field::Path;
 use serde_json::Value;
 
-use super::fractional;
 use crate::podspec::annotations::{APP_ARMOR, SECCOMP_CONTAINER, SECCOMP_POD, app_armor_profile};
 use crate::podspec::fields::{Container, PodSpec};
+use crate::quantity;
 use crate::tree::{Tree, items, text};
 
 /// The annotations that belong to a pod spec.
@@ -61,7 +61,11 @@ pub fn warnings(warnings: &mut Vec<String>, at: &Path, spec: &PodSpec<'_>, annot
                 [("limits", container.resources.field("limits")), ("requests", container.resources.field("requests"))];
             for resource in ["memory", "ephemeral-storage"] {
                 for (side, amounts) in sides {
-                    fractional(warnings, || at().child("resources").child(side).key(resource), amounts.field(resource));
+                    quantity::warn_if_fractional(
+                        warnings,
+                        || at().child("resources").child(side).key(resource),
+                        amounts.field(resource),
+                    );
                 }
             }
             duplicate_env(warnings, at, items(container.env));

@@ -99,7 +99,7 @@ fn meta_and_spec(warnings: &mut Vec<String>, at: &Path, template: &Value) {
     volumes::warnings(warnings, &at, items(spec.volumes));
     repeated_names(warnings, &at, spec);
     for resource in ["memory", "ephemeral-storage"] {
-        fractional(warnings, || at.child("overhead").key(resource), spec.overhead.field(resource));
+        quantity::warn_if_fractional(warnings, || at.child("overhead").key(resource), spec.overhead.field(resource));
     }
     containers::warnings(warnings, &at, spec, &annotated);
     if spec.termination_grace_period_seconds.as_i64().is_some_and(|s| s < 0) {
@@ -185,14 +185,6 @@ fn repeated_names(warnings: &mut Vec<String>, at: &Path, spec: &PodSpec<'_>) {
             let at = at.child("imagePullSecrets").index(i).child("name");
             warnings.push(format!("{at}: {problem} name {name:?}"));
         }
-    }
-}
-
-/// Warns about a fractional number of bytes.
-pub fn fractional(warnings: &mut Vec<String>, at: impl FnOnce() -> Path, value: &Value) {
-    if quantity::parse(value).is_some_and(|amount| !amount.is_whole()) {
-        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        warnings.push(format!("{}: fractional byte value {text:?} is invalid, must be an integer", at()));
     }
 }
 

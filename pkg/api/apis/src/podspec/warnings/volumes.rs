@@ -5,7 +5,7 @@ use std::fmt;
 use apimachinery::field::Path;
 use serde_json::Value;
 
-use crate::core::claim;
+use crate::claim;
 use crate::tree::Tree;
 
 /// Deprecated sources: the field, its name in the path, and the warning.

@@ -6,7 +6,6 @@ use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
 use serde_json::Value;
 
 use crate::check;
-use crate::podspec::warnings::fractional;
 use crate::quantity;
 use crate::tree::Tree;
 
@@ -84,7 +83,7 @@ fn same_source(source: &Value, reference: &Value) -> bool {
 /// Warnings for the author of a claim or claim template.
 pub fn spec_warnings(warnings: &mut Vec<String>, at: &Path, spec: &Value) {
     let storage = spec.field("resources").field("requests").field("storage");
-    fractional(warnings, || at.child("resources").child("requests").key("storage"), storage);
+    quantity::warn_if_fractional(warnings, || at.child("resources").child("requests").key("storage"), storage);
 }
 
 pub fn warnings(claim: &Object, _old: Option<&Object>) -> Vec<String> {
