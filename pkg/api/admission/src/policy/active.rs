@@ -9,7 +9,7 @@ use std::sync::Arc;
 use apimachinery::GroupResource;
 use serde_json::Value;
 
-use super::binding::{Binding, Params, unknown};
+use super::binding::{Binding, Params, ParamsError};
 use super::definition::{Definition, Rules};
 use super::kinds::Kinds;
 use crate::compiled::Compiled;
@@ -126,7 +126,9 @@ impl<R: Rules> Policies<R> {
     ) -> Option<Active<R>> {
         let params = match binding.matcher.find(a, objects, &*self.reader) {
             Ok(None) => return None,
-            Ok(Some(_)) => binding.params(definition.params.as_ref(), a.namespace, &*self.reader, &*self.kinds),
+            Ok(Some(_)) => binding
+                .params(definition.params.as_ref(), a.namespace, &*self.reader, &*self.kinds)
+                .map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
         let invocation = |params| Invocation {
@@ -141,7 +143,8 @@ impl<R: Rules> Policies<R> {
     /// Why a policy cannot be used at all.
     fn fault_of(&self, definition: &Definition<R>) -> Option<String> {
         let kind = definition.params.as_ref().filter(|kind| self.kinds.resource_of(kind).is_none());
-        kind.map(unknown).or_else(|| definition.rules.as_ref().err().cloned())
+        let unknown = kind.map(|kind| ParamsError::UnknownKind(kind.clone()).to_string());
+        unknown.or_else(|| definition.rules.as_ref().err().map(ToString::to_string))
     }
 }
 

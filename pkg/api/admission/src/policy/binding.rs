@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use apimachinery::GroupVersionKind;
-use apimachinery::labels::LabelSelector;
+use apimachinery::labels::{LabelSelector, SelectorError};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
 
@@ -25,7 +25,7 @@ pub struct Binding {
 struct Reference {
     name: String,
     namespace: String,
-    selector: Option<Result<LabelSelector, String>>,
+    selector: Option<Result<LabelSelector, SelectorError>>,
     /// If there are none, the request is refused.
     is_required: bool,
 }
@@ -39,7 +39,7 @@ impl Binding {
         let spec = binding.get("spec").unwrap_or(&nothing);
         let selector = |reference: &Value| {
             let selector = reference.get("selector").filter(|selector| selector.is_object())?;
-            Some(LabelSelector::from_value(Some(selector)).map_err(|error| error.0))
+            Some(LabelSelector::from_value(Some(selector)))
         };
         let params = spec.get("paramRef").filter(|reference| reference.is_object()).map(|reference| Reference {
             name: reference.str_at("name").to_owned(),
@@ -67,17 +67,18 @@ impl Binding {
         namespace: &str,
         reader: &dyn Reader,
         kinds: &dyn Kinds,
-    ) -> Result<Vec<Params>, String> {
+    ) -> Result<Vec<Params>, ParamsError> {
         let (Some(kind), Some(reference)) = (kind, &self.params) else { return Ok(vec![None]) };
-        let Some((resource, is_namespaced)) = kinds.resource_of(kind) else { return Err(unknown(kind)) };
+        let Some((resource, is_namespaced)) = kinds.resource_of(kind) else {
+            return Err(ParamsError::UnknownKind(kind.clone()));
+        };
         let namespace = match (is_namespaced, reference.namespace.as_str()) {
             (false, "") => "",
             (false, _) => {
-                return Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`".to_owned());
+                return Err(ParamsError::ClusterScoped);
             }
             (true, "") if namespace.is_empty() => {
-                let why = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
-                return Err(why.to_owned());
+                return Err(ParamsError::NoNamespace);
             }
             (true, "") => namespace,
             (true, named) => named,
@@ -91,14 +92,23 @@ impl Binding {
             }
         };
         if found.is_empty() && reference.is_required {
-            return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
+            return Err(ParamsError::NotFound);
         }
         Ok(found)
     }
 }
 
-/// The error for parameters of a kind that is not served.
-pub fn unknown(kind: &GroupVersionKind) -> String {
-    let GroupVersionKind { group, version, kind } = kind;
-    format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'")
+/// Why the parameters of a binding cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ParamsError {
+    #[error("failed to find resource referenced by paramKind: '{}/{}, Kind={}'", .0.group, .0.version, .0.kind)]
+    UnknownKind(GroupVersionKind),
+    #[error("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")]
+    ClusterScoped,
+    #[error("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources")]
+    NoNamespace,
+    #[error(transparent)]
+    Selector(#[from] SelectorError),
+    #[error("no params found for policy binding with `Deny` parameterNotFoundAction")]
+    NotFound,
 }

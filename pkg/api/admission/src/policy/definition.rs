@@ -3,7 +3,7 @@
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{GroupVersion, GroupVersionKind};
 use cel::kubernetes::Admission;
-use cel::{Environment, Program, Type};
+use cel::{CompileError, Environment, Program, Type};
 use serde_json::Value;
 
 use crate::conditions::Conditions;
@@ -23,7 +23,7 @@ pub struct Definition<R> {
     pub variables: Vec<(String, Program)>,
     /// The rules, or why they are invalid: another version of the server may have stored expressions that this one does
     /// not support.
-    pub rules: Result<R, String>,
+    pub rules: Result<R, CompileError>,
 }
 
 /// The validations or mutations of a policy.
@@ -31,7 +31,7 @@ pub trait Rules: Sized {
     /// Expressions can create objects and patches.
     const PATCHES: bool;
 
-    fn compile(spec: &Value, scope: &Scope) -> Result<Self, String>;
+    fn compile(spec: &Value, scope: &Scope) -> Result<Self, CompileError>;
 }
 
 /// The names that a policy's expressions can use.
@@ -54,7 +54,7 @@ impl Scope {
     }
 
     /// Compiles a variable; later expressions can refer to it.
-    fn variable(&mut self, variable: &Value) -> Result<(String, Program), String> {
+    fn variable(&mut self, variable: &Value) -> Result<(String, Program), CompileError> {
         let name = variable.str_at("name").to_owned();
         let program = self.program(variable.str_at("expression"), &[])?;
         self.environment.add_variable(&name, program.result_type());
@@ -62,12 +62,12 @@ impl Scope {
         Ok((name, program))
     }
 
-    pub fn program(&self, expression: &str, wanted: &[Type]) -> Result<Program, String> {
-        self.environment.program(expression, wanted).map_err(|error| error.to_string())
+    pub fn program(&self, expression: &str, wanted: &[Type]) -> Result<Program, CompileError> {
+        self.environment.program(expression, wanted)
     }
 
-    pub fn message(&self, expression: &str) -> Result<Program, String> {
-        self.messages.program(expression, &[Type::String]).map_err(|error| error.to_string())
+    pub fn message(&self, expression: &str) -> Result<Program, CompileError> {
+        self.messages.program(expression, &[Type::String])
     }
 }
 

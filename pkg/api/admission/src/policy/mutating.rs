@@ -6,7 +6,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::status::{Cause, Details};
 use apimachinery::{ApiError, ApiResult};
 use async_trait::async_trait;
-use cel::{Budget, Program, Type};
+use cel::{Budget, CompileError, Program, Type};
 use serde_json::Value;
 
 use super::Kinds;
@@ -15,7 +15,7 @@ use super::binding::Params;
 use super::definition::{Rules, Scope};
 use super::view::{Ground, View};
 use crate::versions::Objects;
-use crate::webhook::patch::Patch;
+use crate::webhook::patch::{JsonPatchError, Patch};
 use crate::{Attributes, Authorizer, Extension, Reader, Reinvocation};
 
 /// All MutatingAdmissionPolicies.
@@ -33,7 +33,7 @@ struct Mutation {
 impl Rules for Mutations {
     const PATCHES: bool = true;
 
-    fn compile(spec: &Value, scope: &Scope) -> Result<Self, String> {
+    fn compile(spec: &Value, scope: &Scope) -> Result<Self, CompileError> {
         let mutation = |mutation: &Value| {
             let is_patch = mutation.str_at("patchType") == "JSONPatch";
             let field = if is_patch { "jsonPatch" } else { "applyConfiguration" };
@@ -47,7 +47,7 @@ impl Rules for Mutations {
             let program = scope.program(expression, &wanted)?;
             Ok(Mutation { expression: expression.to_owned(), program, is_patch })
         };
-        spec.array_at("mutations").iter().map(mutation).collect::<Result<_, String>>().map(Self)
+        spec.array_at("mutations").iter().map(mutation).collect::<Result<_, CompileError>>().map(Self)
     }
 }
 
@@ -133,7 +133,7 @@ impl MutatingPolicies {
         match Patch::new(operations).apply(&mut object) {
             Ok(()) => Ok(Some(object)),
             // A patch whose `test` operation fails is not applied.
-            Err(why) if Patch::is_failed_test(&why) => Ok(None),
+            Err(JsonPatchError::TestFailed { .. }) => Ok(None),
             Err(why) => Err(format!("JSON Patch: {why}")),
         }
     }

@@ -6,7 +6,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::status::{Cause, Details};
 use apimachinery::{ApiError, ApiResult};
 use async_trait::async_trait;
-use cel::{Budget, Failure, Program, Type, Variables};
+use cel::{Budget, CompileError, Failure, Program, Type, Variables};
 use serde_json::{Value, json};
 
 use super::Kinds;
@@ -49,7 +49,7 @@ const ANNOTATION_MAX: usize = 10 * 1024;
 impl Rules for Validations {
     const PATCHES: bool = false;
 
-    fn compile(spec: &Value, scope: &Scope) -> Result<Self, String> {
+    fn compile(spec: &Value, scope: &Scope) -> Result<Self, CompileError> {
         let validation = |validation: &Value| {
             let (expression, message) =
                 (validation.str_at("expression"), validation.str_at("messageExpression").trim());
@@ -75,8 +75,12 @@ impl Rules for Validations {
             })
         };
         Ok(Self {
-            validations: spec.array_at("validations").iter().map(validation).collect::<Result<_, String>>()?,
-            annotations: spec.array_at("auditAnnotations").iter().map(annotation).collect::<Result<_, String>>()?,
+            validations: spec.array_at("validations").iter().map(validation).collect::<Result<_, CompileError>>()?,
+            annotations: spec
+                .array_at("auditAnnotations")
+                .iter()
+                .map(annotation)
+                .collect::<Result<_, CompileError>>()?,
         })
     }
 }

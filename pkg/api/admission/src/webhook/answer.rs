@@ -7,8 +7,23 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::patch::Patch;
+use super::patch::{JsonPatchError, Patch};
 use super::review::ReviewVersion;
+
+/// Why the response of a webhook cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ReviewResponseError {
+    #[error("failed to call webhook: {0}")]
+    Undecodable(String),
+    #[error("received invalid webhook response: {0}")]
+    Invalid(String),
+    #[error("failed to call webhook: illegal base64 data at input byte {0}")]
+    Base64(usize),
+    #[error("received undecodable patch in webhook response: {0}")]
+    Patch(JsonPatchError),
+    #[error("unsupported patch type {0:?}")]
+    PatchType(String),
+}
 
 /// The response of a webhook.
 #[derive(Debug)]
@@ -33,13 +48,12 @@ pub struct Question<'a> {
 }
 
 /// Parses a response.
-pub fn read(bytes: &[u8], question: Question<'_>) -> Result<Answer, String> {
-    let review = decoded(bytes, question.version).map_err(|why| format!("failed to call webhook: {why}"))?;
+pub fn read(bytes: &[u8], question: Question<'_>) -> Result<Answer, ReviewResponseError> {
+    let review = decoded(bytes, question.version).map_err(ReviewResponseError::Undecodable)?;
     let response = review.get("response").filter(|response| !response.is_null());
-    let invalid = |why: String| format!("received invalid webhook response: {why}");
-    let response = response.ok_or_else(|| invalid("webhook response was absent".to_owned()))?;
+    let response = response.ok_or_else(|| ReviewResponseError::Invalid("webhook response was absent".to_owned()))?;
     if question.version == ReviewVersion::V1 {
-        check(&review, response, question).map_err(invalid)?;
+        check(&review, response, question).map_err(ReviewResponseError::Invalid)?;
     }
     Ok(Answer {
         allowed: response.get("allowed").and_then(Value::as_bool).unwrap_or(false),
@@ -170,7 +184,7 @@ fn check(review: &Value, response: &Value, question: Question<'_>) -> Result<(),
     Err(fault.to_owned())
 }
 
-fn patch(response: &Value, version: ReviewVersion) -> Result<Patch, String> {
+fn patch(response: &Value, version: ReviewVersion) -> Result<Patch, ReviewResponseError> {
     let text = response.str_at("patch");
     if text.is_empty() {
         return Ok(Patch::default());
@@ -180,12 +194,12 @@ fn patch(response: &Value, version: ReviewVersion) -> Result<Patch, String> {
             base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
             _ => text.len(),
         };
-        format!("failed to call webhook: illegal base64 data at input byte {at}")
+        ReviewResponseError::Base64(at)
     })?;
-    let patch = Patch::parse(&bytes).map_err(|why| format!("received undecodable patch in webhook response: {why}"))?;
+    let patch = Patch::parse(&bytes).map_err(ReviewResponseError::Patch)?;
     let patch_type = response.str_at("patchType");
     if version == ReviewVersion::V1 && patch_type != "JSONPatch" && !patch.is_empty() {
-        return Err(format!("unsupported patch type {patch_type:?}"));
+        return Err(ReviewResponseError::PatchType(patch_type.to_owned()));
     }
     Ok(patch)
 }

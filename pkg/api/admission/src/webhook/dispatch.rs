@@ -103,7 +103,7 @@ impl Webhooks {
         let bytes = self.caller.post(&hook.client_config, body, hook.seconds).await;
         let bytes = bytes.map_err(|why| Failure::NoAnswer(format!("failed to call webhook: {why}")))?;
         let question = Question { version: hook.version, uid: &uid, mutating };
-        let answer = answer::read(&bytes, question).map_err(Failure::NoAnswer)?;
+        let answer = answer::read(&bytes, question).map_err(|why| Failure::NoAnswer(why.to_string()))?;
         warn(a, &answer.warnings);
         for (key, value) in answer.annotations.as_object().into_iter().flatten() {
             a.annotate(format_args!("{}/{key}", hook.name), || value.as_str().unwrap_or_default().to_owned());
@@ -131,7 +131,7 @@ impl Webhooks {
             )));
         };
         let mut object = object.into_owned();
-        patch.apply(&mut object).map_err(refused)?;
+        patch.apply(&mut object).map_err(|why| refused(why.to_string()))?;
         if a.annotations.is_some_and(|annotations| annotations.has_objects()) {
             let facts =
                 || annotation(hook, format_args!(r#""patch":{},"patchType":"JSONPatch""#, json!(patch.operations())));

@@ -7,21 +7,65 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::depth;
 use serde_json::Value;
 
+/// Why a patch cannot be read or applied.
+#[derive(Debug, thiserror::Error)]
+pub enum JsonPatchError {
+    #[error(transparent)]
+    Syntax(#[from] serde_json::Error),
+    #[error("json: cannot unmarshal {found} into Go value of type jsonpatch.{wanted}")]
+    Type { found: &'static str, wanted: &'static str },
+    #[error("Unexpected kind: {0}")]
+    UnknownOperation(String),
+    #[error("{operation} operation failed to decode {field}: {why}")]
+    Field { operation: String, field: &'static str, why: String },
+    #[error("{0} operation does not apply: doc is missing {1}: {2}: missing value")]
+    Missing(&'static str, &'static str, String),
+    #[error("error in {0} for path: '{1}': {2}")]
+    Element(&'static str, String, ElementError),
+    #[error("replace operation value must be object or array")]
+    ScalarRoot,
+    #[error("error in copy for from: '{0}': {1}")]
+    CopySource(String, ElementError),
+    #[error("error while adding value during copy: {0}")]
+    CopyDestination(ElementError),
+    #[error(
+        "unable to complete the copy, the accumulated size increase of copy is {0}, exceeding the limit {COPIED_MAX}"
+    )]
+    CopyLimit(usize),
+    #[error("test operation does not apply: is missing path: {0}: missing value")]
+    TestPath(String),
+    #[error("testing value {path} failed: test failed")]
+    TestFailed { path: String },
+}
+
+/// Why the last part of a path cannot be read or changed.
+#[derive(Debug, thiserror::Error)]
+pub enum ElementError {
+    #[error("too deep")]
+    TooDeep,
+    #[error("strconv.Atoi: parsing {0:?}: invalid syntax")]
+    NotNumber(String),
+    #[error("value was not a proper array index: '{0}': strconv.Atoi: parsing {0:?}: invalid syntax")]
+    InsertIndex(String),
+    #[error("Unable to access invalid index: {0}: invalid index referenced")]
+    OutOfRange(i64),
+    #[error("Unable to remove nonexistent key: {0}: missing value")]
+    NoKey(String),
+    #[error("missing value")]
+    NoValue,
+}
+
 /// The total size that `copy` operations may add, in bytes of JSON.
 const COPIED_MAX: usize = 3 << 20;
-
-const FAILED_TEST: &str = ": test failed";
 
 /// The operations, in order.
 #[derive(Debug, Default)]
 pub struct Patch(Vec<Value>);
 
 impl Patch {
-    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let wrong = |found: &Value, type_: &str| {
-            Err(format!("json: cannot unmarshal {} into Go value of type jsonpatch.{type_}", go_kind(found)))
-        };
-        match serde_json::from_slice(bytes).map_err(|error| error.to_string())? {
+    pub fn parse(bytes: &[u8]) -> Result<Self, JsonPatchError> {
+        let wrong = |found: &Value, wanted| Err(JsonPatchError::Type { found: go_kind(found), wanted });
+        match serde_json::from_slice(bytes)? {
             Value::Null => Ok(Self::default()),
             Value::Array(operations) => match operations.iter().find(|operation| !operation.is_object()) {
                 Some(other) => wrong(other, "Operation"),
@@ -35,11 +79,6 @@ impl Patch {
         Self(operations)
     }
 
-    /// Returns true if the error is a failed `test`, not an invalid patch.
-    pub fn is_failed_test(why: &str) -> bool {
-        why.ends_with(FAILED_TEST)
-    }
-
     pub fn operations(&self) -> &[Value] {
         &self.0
     }
@@ -49,7 +88,7 @@ impl Patch {
     }
 
     /// Applies the operations. After an error the object must be discarded.
-    pub fn apply(&self, object: &mut Value) -> Result<(), String> {
+    pub fn apply(&self, object: &mut Value) -> Result<(), JsonPatchError> {
         let mut copied = 0;
         for operation in &self.0 {
             apply(operation, object, &mut copied)?;
@@ -58,9 +97,9 @@ impl Patch {
     }
 }
 
-fn apply(operation: &Value, object: &mut Value, copied: &mut usize) -> Result<(), String> {
+fn apply(operation: &Value, object: &mut Value, copied: &mut usize) -> Result<(), JsonPatchError> {
     let name = operation.str_at("op");
-    let text = |field: &str| {
+    let text = |field: &'static str| {
         let given = operation.get(field).filter(|value| !value.is_null());
         let why = match (name, field, given) {
             (_, _, Some(Value::String(text))) => return Ok(text.as_str()),
@@ -70,56 +109,51 @@ fn apply(operation: &Value, object: &mut Value, copied: &mut usize) -> Result<()
             (_, _, None) => "operation missing path field: missing value".to_owned(),
             (_, _, Some(other)) => format!("json: cannot unmarshal {} into Go value of type string", go_kind(other)),
         };
-        Err(format!("{name} operation failed to decode {field}: {why}"))
+        Err(JsonPatchError::Field { operation: name.to_owned(), field, why })
     };
     let value = || operation.get("value").cloned().unwrap_or_default();
     match name {
         "add" => {
             let path = text("path")?;
-            let missing = || format!("add operation does not apply: doc is missing path: {path:?}: missing value");
-            add(object, path, value(), missing, |why| format!("error in add for path: '{path}': {why}"))
+            let missing = || JsonPatchError::Missing("add", "path", format!("{path:?}"));
+            add(object, path, value(), missing, |why| JsonPatchError::Element("add", path.to_owned(), why))
         }
         "remove" => {
             let path = text("path")?;
-            let missing = || format!("remove operation does not apply: doc is missing path: {path:?}: missing value");
+            let missing = || JsonPatchError::Missing("remove", "path", format!("{path:?}"));
             let (owner, key) = find(object, path).ok_or_else(missing)?;
-            remove(owner, &key).map(drop).map_err(|why| format!("error in remove for path: '{path}': {why}"))
+            remove(owner, &key).map(drop).map_err(|why| JsonPatchError::Element("remove", path.to_owned(), why))
         }
         "replace" => replace(object, text("path")?, value()),
         "move" => {
             let (from, path) = (text("from")?, text("path")?);
-            let missing = || format!("move operation does not apply: doc is missing from path: {from}: missing value");
+            let missing = || JsonPatchError::Missing("move", "from path", from.to_owned());
             let (owner, key) = find(object, from).ok_or_else(missing)?;
-            let moved = remove(owner, &key).map_err(|why| format!("error in move for path: '{key}': {why}"))?;
-            let failed = |why| format!("error in move for path: '{path}': {why}");
-            add(object, path, moved, || no_destination("move", path), failed)
+            let moved = remove(owner, &key).map_err(|why| JsonPatchError::Element("move", key, why))?;
+            let failed = |why| JsonPatchError::Element("move", path.to_owned(), why);
+            add(object, path, moved, || JsonPatchError::Missing("move", "destination path", path.to_owned()), failed)
         }
         "copy" => {
             let (from, path) = (text("from")?, text("path")?);
-            let missing = || format!("copy operation does not apply: doc is missing from path: {from}: missing value");
+            let missing = || JsonPatchError::Missing("copy", "from path", from.to_owned());
             let (owner, key) = find(object, from).ok_or_else(missing)?;
-            let value = get(owner, &key).map_err(|why| format!("error in copy for from: '{from}': {why}"))?;
+            let value = get(owner, &key).map_err(|why| JsonPatchError::CopySource(from.to_owned(), why))?;
             let value = value.cloned().unwrap_or_default();
             *copied += value.to_string().len();
             if *copied > COPIED_MAX {
-                return Err(format!(
-                    "unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit \
-                     {COPIED_MAX}"
-                ));
+                return Err(JsonPatchError::CopyLimit(*copied));
             }
-            let failed = |why| format!("error while adding value during copy: {why}");
-            add(object, path, value, || no_destination("copy", path), failed)
+            add(
+                object,
+                path,
+                value,
+                || JsonPatchError::Missing("copy", "destination path", path.to_owned()),
+                JsonPatchError::CopyDestination,
+            )
         }
         "test" => test(object, text("path")?, &value()),
-        other => {
-            let is_text = operation.get("op").is_some_and(Value::is_string);
-            Err(format!("Unexpected kind: {}", if is_text { other } else { "unknown" }))
-        }
+        _ => Err(JsonPatchError::UnknownOperation(operation["op"].as_str().unwrap_or("unknown").to_owned())),
     }
-}
-
-fn no_destination(name: &str, path: &str) -> String {
-    format!("{name} operation does not apply: doc is missing destination path: {path}: missing value")
 }
 
 /// `missing` is the error for a path that does not exist, `failed` wraps other errors.
@@ -127,26 +161,21 @@ fn add(
     object: &mut Value,
     path: &str,
     value: Value,
-    missing: impl Fn() -> String,
-    failed: impl Fn(String) -> String,
-) -> Result<(), String> {
+    missing: impl Fn() -> JsonPatchError,
+    failed: impl Fn(ElementError) -> JsonPatchError,
+) -> Result<(), JsonPatchError> {
     if path.split('/').count() + depth(&value, DEPTH_MAX) > DEPTH_MAX {
-        return Err(failed("too deep".to_owned()));
+        return Err(failed(ElementError::TooDeep));
     }
     let (owner, key) = find(object, path).ok_or_else(&missing)?;
     match owner {
         Value::Array(items) if key == "-" => items.push(value),
         Value::Array(items) => {
-            let number: i64 = match key.parse() {
-                Ok(number) => number,
-                Err(_) => {
-                    return Err(failed(format!("value was not a proper array index: '{key}': {}", no_number(&key))));
-                }
-            };
+            let number = key.parse().map_err(|_| failed(ElementError::InsertIndex(key)))?;
             // The index after the last element is valid: it appends.
             match place(number, items.len() + 1) {
                 Some(at) => items.insert(at, value),
-                None => return Err(failed(no_place(number))),
+                None => return Err(failed(ElementError::OutOfRange(number))),
             }
         }
         Value::Object(map) => drop(map.insert(key, value)),
@@ -155,19 +184,18 @@ fn add(
     Ok(())
 }
 
-fn replace(object: &mut Value, path: &str, value: Value) -> Result<(), String> {
+fn replace(object: &mut Value, path: &str, value: Value) -> Result<(), JsonPatchError> {
     if path.split('/').count() + depth(&value, DEPTH_MAX) > DEPTH_MAX {
-        return Err(format!("error in replace for path: '{path}': too deep"));
+        return Err(JsonPatchError::Element("replace", path.to_owned(), ElementError::TooDeep));
     }
     if path.is_empty() {
         if !value.is_object() && !value.is_array() {
-            return Err("replace operation value must be object or array".to_owned());
+            return Err(JsonPatchError::ScalarRoot);
         }
         *object = value;
         return Ok(());
     }
-    let missing =
-        |what: &str| format!("replace operation does not apply: doc is missing {what}: {path}: missing value");
+    let missing = |what| JsonPatchError::Missing("replace", what, path.to_owned());
     let (owner, key) = find(object, path).ok_or_else(|| missing("path"))?;
     match owner {
         Value::Array(items) => {
@@ -181,14 +209,14 @@ fn replace(object: &mut Value, path: &str, value: Value) -> Result<(), String> {
     Ok(())
 }
 
-fn test(object: &mut Value, path: &str, value: &Value) -> Result<(), String> {
-    let failed = || format!("testing value {path} failed{FAILED_TEST}");
+fn test(object: &mut Value, path: &str, value: &Value) -> Result<(), JsonPatchError> {
+    let failed = || JsonPatchError::TestFailed { path: path.to_owned() };
     if path.is_empty() {
         return if object == value { Ok(()) } else { Err(failed()) };
     }
-    let missing = || format!("test operation does not apply: is missing path: {path}: missing value");
+    let missing = || JsonPatchError::TestPath(path.to_owned());
     let (owner, key) = find(object, path).ok_or_else(missing)?;
-    let found = get(owner, &key).map_err(|why| format!("error in test for path: '{path}': {why}"))?;
+    let found = get(owner, &key).map_err(|why| JsonPatchError::Element("test", path.to_owned(), why))?;
     if found.unwrap_or(&Value::Null) == value { Ok(()) } else { Err(failed()) }
 }
 
@@ -211,22 +239,20 @@ fn find<'o>(object: &'o mut Value, path: &str) -> Option<(&'o mut Value, String)
     (owner.is_array() || owner.is_object()).then(|| (owner, unescaped(last)))
 }
 
-fn get<'o>(owner: &'o Value, key: &str) -> Result<Option<&'o Value>, String> {
+fn get<'o>(owner: &'o Value, key: &str) -> Result<Option<&'o Value>, ElementError> {
     let Value::Array(items) = owner else { return Ok(owner.get(key)) };
-    let number = key.parse().map_err(|_| no_number(key))?;
-    place(number, items.len()).map(|at| items.get(at)).ok_or_else(|| no_place(number))
+    let number = key.parse().map_err(|_| ElementError::NotNumber(key.to_owned()))?;
+    place(number, items.len()).map(|at| items.get(at)).ok_or(ElementError::OutOfRange(number))
 }
 
-fn remove(owner: &mut Value, key: &str) -> Result<Value, String> {
+fn remove(owner: &mut Value, key: &str) -> Result<Value, ElementError> {
     match owner {
         Value::Array(items) => {
-            let number = key.parse().map_err(|_| no_number(key))?;
-            place(number, items.len()).map(|at| items.remove(at)).ok_or_else(|| no_place(number))
+            let number = key.parse().map_err(|_| ElementError::NotNumber(key.to_owned()))?;
+            place(number, items.len()).map(|at| items.remove(at)).ok_or(ElementError::OutOfRange(number))
         }
-        Value::Object(map) => {
-            map.remove(key).ok_or_else(|| format!("Unable to remove nonexistent key: {key}: missing value"))
-        }
-        _ => Err("missing value".to_owned()),
+        Value::Object(map) => map.remove(key).ok_or_else(|| ElementError::NoKey(key.to_owned())),
+        _ => Err(ElementError::NoValue),
     }
 }
 
@@ -235,12 +261,4 @@ fn place(number: i64, end: usize) -> Option<usize> {
     let from_end = || end.checked_sub(usize::try_from(number.unsigned_abs()).ok()?);
     let at = if number < 0 { from_end() } else { usize::try_from(number).ok() };
     at.filter(|at| *at < end)
-}
-
-fn no_place(number: i64) -> String {
-    format!("Unable to access invalid index: {number}: invalid index referenced")
-}
-
-fn no_number(key: &str) -> String {
-    format!("strconv.Atoi: parsing {key:?}: invalid syntax")
 }

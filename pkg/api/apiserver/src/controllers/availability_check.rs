@@ -119,7 +119,8 @@ async fn ask(server: &State, remote: &Remote, path: &str) -> Result<Value, Strin
 async fn fetch(server: &State, remote: &Remote, path: &str, known: &str) -> Result<Answer, String> {
     let url = format!("https://{}{path}", remote.place());
     let failed = |why: String| format!("failing or missing response from {url}: {why}");
-    let client = server.aggregation.outbound.client(&remote.place(), &remote.trust)?;
+    let client =
+        server.aggregation.outbound.client(&remote.place(), &remote.trust).map_err(|error| error.to_string())?;
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let mut request = Request::get(&url).body(body).map_err(|error| error.to_string())?;
     let user = UserInfo {

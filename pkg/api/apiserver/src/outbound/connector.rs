@@ -1,6 +1,7 @@
 //! Connects to webhooks, aggregated servers and token issuers.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -13,7 +14,7 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rand::seq::SliceRandom as _;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -22,6 +23,35 @@ use super::dial::{self, BoxStream};
 use super::pods::{self, Pods};
 use super::{Destination, Way, trust};
 use crate::http::body::BoxError;
+
+/// Why a server cannot be reached, in Go's words. No variant has a source: [`super::go_text`] shows only the deepest one.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error("{0}")]
+    Trust(trust::TrustError),
+    #[error("{0}")]
+    Proxy(io::Error),
+    #[error("dial tcp: lookup {0}: no such host")]
+    NoHost(String),
+    #[error("dial tcp {address}: {}", dial::go_text(.error))]
+    Dial { address: SocketAddr, error: io::Error },
+    #[error("service {0:?} not found")]
+    NoService(String),
+    #[error("unsupported service type \"ExternalName\"")]
+    ExternalName,
+    #[error("no service port {0} found for service {1:?}")]
+    NoPort(u16, String),
+    #[error("no endpoints available for service {0:?}")]
+    NoEndpoints(String),
+    #[error("{}", bare(.0))]
+    Endpoint(ApiError),
+    #[error("{0}")]
+    ServerName(InvalidDnsNameError),
+    #[error("{}", trust::go_text(.0))]
+    Handshake(io::Error),
+    #[error("net/http: TLS handshake timeout")]
+    HandshakeTimeout,
+}
 
 /// Timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,56 +74,53 @@ impl Connector {
     }
 
     /// Connects and verifies the server's certificate.
-    pub async fn connect(&self) -> Result<TlsStream<BoxStream>, String> {
+    pub async fn connect(&self) -> Result<TlsStream<BoxStream>, ConnectError> {
         let Inner { way, place, tls } = &*self.0;
         let stream = match place {
             Destination::Service { namespace, name, port } => way.to_service(namespace, name, *port).await?,
             Destination::Host { name, port } => to_host(name, *port).await?,
         };
-        let name = ServerName::try_from(place.server_name()).map_err(|error| error.to_string())?;
+        let name = ServerName::try_from(place.server_name()).map_err(ConnectError::ServerName)?;
         let handshake = TlsConnector::from(tls.clone()).connect(name, stream);
         let done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
-        done.map_err(|_| "net/http: TLS handshake timeout".to_owned())?.map_err(|error| trust::go_text(&error))
+        done.map_err(|_| ConnectError::HandshakeTimeout)?.map_err(ConnectError::Handshake)
     }
 }
 
 /// Uses the proxy, or resolves the name and tries each of its addresses.
-async fn to_host(name: &str, port: u16) -> Result<BoxStream, String> {
+async fn to_host(name: &str, port: u16) -> Result<BoxStream, ConnectError> {
     if let Some(stream) = component_base::proxy::tunnel(name, port).await {
-        return Ok(Box::new(stream.map_err(|error| error.to_string())?));
+        return Ok(Box::new(stream.map_err(ConnectError::Proxy)?));
     }
-    let found =
-        tokio::net::lookup_host((name, port)).await.map_err(|_| format!("dial tcp: lookup {name}: no such host"))?;
-    let mut failed = format!("dial tcp: lookup {name}: no such host");
+    let found = tokio::net::lookup_host((name, port)).await.map_err(|_| ConnectError::NoHost(name.to_owned()))?;
+    let mut failed = ConnectError::NoHost(name.to_owned());
     for address in found.take(TRIES) {
         match dial::connect(&address.ip().to_string(), port).await {
             Ok(stream) => return Ok(Box::new(stream)),
-            Err(error) => failed = format!("dial tcp {address}: {}", dial::go_text(&error)),
+            Err(error) => failed = ConnectError::Dial { address, error },
         }
     }
     Err(failed)
 }
 
 impl Way {
-    async fn to_service(&self, namespace: &str, name: &str, port: u16) -> Result<BoxStream, String> {
+    async fn to_service(&self, namespace: &str, name: &str, port: u16) -> Result<BoxStream, ConnectError> {
         let service = self.registry.read("", "services", namespace, name);
-        let service = service.ok_or_else(|| format!("service {name:?} not found"))?;
-        let kind = service.str_at("spec/type");
-        if kind == "ExternalName" {
-            return Err(format!("unsupported service type {kind:?}"));
+        let service = service.ok_or_else(|| ConnectError::NoService(name.to_owned()))?;
+        if service.str_at("spec/type") == "ExternalName" {
+            return Err(ConnectError::ExternalName);
         }
         let ports = service.array_at("spec/ports");
         let found = ports.iter().find(|one| one.i64_at("port") == Some(port.into()));
-        let port_name =
-            found.ok_or_else(|| format!("no service port {port} found for service {name:?}"))?.str_at("name");
+        let port_name = found.ok_or_else(|| ConnectError::NoPort(port, name.to_owned()))?.str_at("name");
         let mut endpoints = pods::endpoints(&self.registry, namespace, name, port_name);
         endpoints.shuffle(&mut rand::rng());
         let pods = Pods { registry: &self.registry, kubelets: &self.kubelets, on_their_network: self.on_pod_network };
-        let mut failed = format!("no endpoints available for service {name:?}");
+        let mut failed = ConnectError::NoEndpoints(name.to_owned());
         for endpoint in endpoints.iter().take(TRIES) {
             match pods.connect(endpoint).await {
                 Ok(stream) => return Ok(stream),
-                Err(error) => failed = bare(&error),
+                Err(error) => failed = ConnectError::Endpoint(error),
             }
         }
         Err(failed)
@@ -101,9 +128,9 @@ impl Way {
 }
 
 /// Removes the prefix that is meant for clients of the proxy endpoints.
-fn bare(error: &ApiError) -> String {
+fn bare(error: &ApiError) -> &str {
     let message = error.message();
-    message.strip_prefix("error trying to reach service: ").unwrap_or(message).to_owned()
+    message.strip_prefix("error trying to reach service: ").unwrap_or(message)
 }
 
 impl tower::Service<Uri> for Connector {

@@ -41,8 +41,10 @@ impl Outbound {
     /// Refuses any URL but `https`, so that a redirect cannot leave the issuer's authorities.
     async fn fetch(&self, url: &str, authorities: &str) -> Result<Fetched, FetchError> {
         let failed = |why: String| FetchError { url: url.to_owned(), why };
-        let (place, _) = Destination::of_client_config(&json!({ "url": url })).map_err(failed)?;
-        let client = self.client(&place, &Trust::Authorities(authorities.into())).map_err(failed)?;
+        let (place, _) =
+            Destination::of_client_config(&json!({ "url": url })).map_err(|error| failed(error.to_string()))?;
+        let client =
+            self.client(&place, &Trust::Authorities(authorities.into())).map_err(|error| failed(error.to_string()))?;
         let request = Request::get(url)
             .header(ACCEPT, "application/json")
             .header(USER_AGENT, "kube-apiserver")

@@ -21,13 +21,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use connector::Connector;
+use connector::{ConnectError, Connector};
 use dial::BoxStream;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use registry::Registry;
+use trust::TrustError;
 
 use crate::http::body::BoxError;
 
@@ -80,11 +81,11 @@ impl Outbound {
     /// # Errors
     ///
     /// Says why the connection failed.
-    pub(crate) async fn connect(&self, place: &Destination, trust: &Trust) -> Result<BoxStream, String> {
-        Ok(Box::new(self.connector(place, trust, &[b"http/1.1"])?.connect().await?))
+    pub(crate) async fn connect(&self, place: &Destination, trust: &Trust) -> Result<BoxStream, ConnectError> {
+        Ok(Box::new(self.connector(place, trust, &[b"http/1.1"]).map_err(ConnectError::Trust)?.connect().await?))
     }
 
-    fn connector(&self, place: &Destination, trust: &Trust, protocols: &[&[u8]]) -> Result<Connector, String> {
+    fn connector(&self, place: &Destination, trust: &Trust, protocols: &[&[u8]]) -> Result<Connector, TrustError> {
         let mut tls = trust.config(self.identity.get())?;
         tls.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(Connector::new(self.way.clone(), place.clone(), Arc::new(tls)))
@@ -95,7 +96,7 @@ impl Outbound {
     /// # Errors
     ///
     /// Reports an invalid `trust`.
-    pub(crate) fn client(&self, place: &Destination, trust: &Trust) -> Result<Client, String> {
+    pub(crate) fn client(&self, place: &Destination, trust: &Trust) -> Result<Client, TrustError> {
         let key = (place.clone(), trust.clone());
         if let Some(client) = self.clients.lock().get(&key) {
             return Ok(client.clone());

@@ -6,6 +6,15 @@ use apimachinery::meta::ObjectExt as _;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde_json::Value;
 
+/// Why a URL names no server.
+#[derive(Debug, thiserror::Error)]
+pub enum WebhookUrlError {
+    #[error(transparent)]
+    Syntax(#[from] http::uri::InvalidUri),
+    #[error("webhook URL must be https://host")]
+    NotHttps,
+}
+
 /// An HTTPS server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Destination {
@@ -60,16 +69,15 @@ impl Destination {
     /// # Errors
     ///
     /// Only for values that validation refuses.
-    pub fn of_client_config(config: &Value) -> Result<(Self, String), String> {
+    pub fn of_client_config(config: &Value) -> Result<(Self, String), WebhookUrlError> {
         if let Some(service) = config.get("service").filter(|service| !service.is_null()) {
             return Ok((Self::of_service(service), webhook_path(service.str_at("path"))));
         }
         // Go accepts more characters in a path than `Uri` does.
         let url = config.str_at("url").split(['?', '#']).next().unwrap_or_default();
         let (origin, path) = url.split_at(url.match_indices('/').nth(2).map_or(url.len(), |(at, _)| at));
-        let url: http::Uri = origin.parse().map_err(|error| format!("{error}"))?;
-        let host =
-            url.host().filter(|_| url.scheme_str() == Some("https")).ok_or("webhook URL must be https://host")?;
+        let url: http::Uri = origin.parse()?;
+        let host = url.host().filter(|_| url.scheme_str() == Some("https")).ok_or(WebhookUrlError::NotHttps)?;
         // Brackets around IPv6 addresses are only used in URLs.
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         Ok((Self::Host { name, port: url.port_u16().unwrap_or(HTTPS) }, webhook_path(path)))

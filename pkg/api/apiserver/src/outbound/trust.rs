@@ -3,12 +3,25 @@
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WantsClientCert, WebPkiServerVerifier, verify_server_name};
+use rustls::client::{VerifierBuilderError, WantsClientCert, WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
+
+/// Why there is no TLS configuration for a server.
+#[derive(Debug, thiserror::Error)]
+pub enum TrustError {
+    #[error("unable to load root certificates: unable to parse bytes as PEM block")]
+    Bundle,
+    #[error(transparent)]
+    Verifier(#[from] VerifierBuilderError),
+    #[error(transparent)]
+    Pki(#[from] pki::Error),
+    #[error(transparent)]
+    Tls(#[from] Error),
+}
 
 /// How the certificate of a server is verified.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,20 +34,19 @@ pub enum Trust {
 
 impl Trust {
     /// The TLS configuration; `identity` is the client certificate, if any.
-    pub fn config(&self, identity: Option<&pki::Identity>) -> Result<ClientConfig, String> {
+    pub fn config(&self, identity: Option<&pki::Identity>) -> Result<ClientConfig, TrustError> {
         let finish = |builder: ConfigBuilder<ClientConfig, WantsClientCert>| match identity {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(identity.clone())),
             None => builder.with_no_client_auth(),
         };
         let Self::Authorities(pem) = self else {
-            return pki::tls::unverified_client().map(finish).map_err(|error| error.to_string());
+            return Ok(finish(pki::tls::unverified_client()?));
         };
         let (roots, own) = if pem.is_empty() { (of_this_machine(), Vec::new()) } else { of_bundle(pem)? };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), pki::tls::provider());
-        let verifier = Verifier { by_authorities: verifier.build().map_err(|error| error.to_string())?, own };
+        let verifier = Verifier { by_authorities: verifier.build()?, own };
         let config = ClientConfig::builder_with_provider(pki::tls::provider())
-            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
-            .map_err(|error| error.to_string())?;
+            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
         Ok(finish(config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))))
     }
 }
@@ -45,9 +57,8 @@ fn of_this_machine() -> RootCertStore {
     roots
 }
 
-fn of_bundle(pem: &[u8]) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
-    let own = pki::tls::certs_from_pem(pem);
-    let own = own.map_err(|_| "unable to load root certificates: unable to parse bytes as PEM block".to_owned())?;
+fn of_bundle(pem: &[u8]) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TrustError> {
+    let own = pki::tls::certs_from_pem(pem).map_err(|_| TrustError::Bundle)?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(own.iter().cloned());
     Ok((roots, own))

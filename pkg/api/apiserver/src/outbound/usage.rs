@@ -109,7 +109,7 @@ async fn measure_node(kubelets: &KubeletDialer, node: &Value) -> Option<(String,
     match tokio::time::timeout(LIMIT, ask(kubelets, node)).await {
         Ok(Ok(text)) => Some((node.name().to_owned(), parse(&text))),
         Ok(Err(error)) => {
-            tracing::debug!(node = node.name(), error, "cannot read the usage of a node");
+            tracing::debug!(node = node.name(), error = error.to_string(), "cannot read the usage of a node");
             None
         }
         Err(_) => None,

@@ -23,7 +23,8 @@ const RETRIES: usize = 10;
 #[async_trait]
 impl Caller for Outbound {
     async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, CallError> {
-        let (place, path) = Destination::of_client_config(client_config).map_err(CallError::ClientConfig)?;
+        let (place, path) =
+            Destination::of_client_config(client_config).map_err(|error| CallError::ClientConfig(error.to_string()))?;
         let url = format!("https://{place}{path}?timeout={seconds}s");
         let bundle = STANDARD
             .decode(client_config.str_at("caBundle"))
@@ -38,7 +39,7 @@ impl Caller for Outbound {
 
 impl Outbound {
     async fn ask(&self, place: &Destination, trust: &Trust, url: &str, body: Bytes) -> Result<Bytes, CallError> {
-        let client = self.client(place, trust).map_err(CallError::ClientConfig)?;
+        let client = self.client(place, trust).map_err(|error| CallError::ClientConfig(error.to_string()))?;
         for _ in 0..RETRIES {
             let request = Request::post(url)
                 .header(ACCEPT, "application/json, */*")

@@ -73,7 +73,7 @@ pub async fn forward(context: &Context<'_>, remote: &Remote, body: RequestBody) 
     let answer = if context.headers().contains_key(UPGRADE) && context.upgrade.lock().is_some() {
         let stream = match outbound.connect(&place, &remote.trust).await {
             Ok(stream) => stream,
-            Err(why) => return Ok(unreachable(&why)),
+            Err(why) => return Ok(unreachable(&why.to_string())),
         };
         let mut identity = HeaderMap::new();
         identify(&mut identity, &context.user)?;

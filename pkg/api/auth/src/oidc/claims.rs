@@ -6,6 +6,33 @@ use apimachinery::decode::go_kind;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
+/// Why the claims of a token cannot be read, or do not fit this server and this time.
+#[derive(Debug, thiserror::Error)]
+pub enum ClaimError {
+    #[error("claim not present")]
+    Missing,
+    #[error("json: cannot unmarshal {found} into Go value of type {wanted}")]
+    ValueType { found: &'static str, wanted: &'static str },
+    #[error("json: cannot unmarshal {found} into Go struct field idToken.{name} of type {wanted}")]
+    FieldType { name: &'static str, found: &'static str, wanted: &'static str },
+    #[error("json: invalid number literal, trying to unmarshal {0:?} into Number")]
+    Number(String),
+    #[error("oidc: expected audience {wanted:?} got {}", listed(.found))]
+    Audience { wanted: String, found: Vec<String> },
+    #[error("oidc: expected audience in {} got {}", listed(.wanted), listed(.found))]
+    Audiences { wanted: Vec<String>, found: Vec<String> },
+    #[error("oidc: token is expired (Token Expiry: {})", shown(*.0))]
+    Expired(i64),
+    #[error("oidc: current time {} before the nbf (not before) time: {}", shown(*.now), shown(*.from))]
+    NotYetValid { now: i64, from: i64 },
+    #[error("_claim_names: {0}")]
+    ClaimNames(Box<ClaimError>),
+    #[error("oidc: failed to obtain source from claim name")]
+    EmptySource,
+    #[error("oidc: source does not exist")]
+    UnknownSource,
+}
+
 pub type Claims = Map<String, Value>;
 
 /// Tolerated difference between the clocks of two machines.
@@ -14,11 +41,11 @@ const LEEWAY_SECONDS: i64 = 60;
 const NEVER: i64 = -62_135_596_800;
 
 /// Reads a claim that must be a string.
-pub fn text(claims: &Claims, name: &str) -> Result<String, String> {
-    read_text(claims.get(name).ok_or("claim not present")?)
+pub fn text(claims: &Claims, name: &str) -> Result<String, ClaimError> {
+    read_text(claims.get(name).ok_or(ClaimError::Missing)?)
 }
 
-fn read_text(value: &Value) -> Result<String, String> {
+fn read_text(value: &Value) -> Result<String, ClaimError> {
     match value {
         Value::Null => Ok(String::new()),
         Value::String(text) => Ok(text.clone()),
@@ -27,8 +54,8 @@ fn read_text(value: &Value) -> Result<String, String> {
 }
 
 /// Reads a claim that must be a boolean.
-pub fn flag(claims: &Claims, name: &str) -> Result<bool, String> {
-    match claims.get(name).ok_or("claim not present")? {
+pub fn flag(claims: &Claims, name: &str) -> Result<bool, ClaimError> {
+    match claims.get(name).ok_or(ClaimError::Missing)? {
         Value::Null => Ok(false),
         Value::Bool(value) => Ok(*value),
         other => Err(unexpected(other, "bool")),
@@ -36,7 +63,7 @@ pub fn flag(claims: &Claims, name: &str) -> Result<bool, String> {
 }
 
 /// Reads a string or a list of strings.
-pub fn texts(value: &Value) -> Result<Vec<String>, String> {
+pub fn texts(value: &Value) -> Result<Vec<String>, ClaimError> {
     match value {
         Value::Null => Ok(Vec::new()),
         Value::Array(items) => {
@@ -46,8 +73,8 @@ pub fn texts(value: &Value) -> Result<Vec<String>, String> {
     }
 }
 
-fn unexpected(value: &Value, wanted: &str) -> String {
-    format!("json: cannot unmarshal {} into Go value of type {wanted}", go_kind(value))
+fn unexpected(value: &Value, wanted: &'static str) -> ClaimError {
+    ClaimError::ValueType { found: go_kind(value), wanted }
 }
 
 /// The claims that every token has.
@@ -64,10 +91,11 @@ impl Standard {
     /// # Errors
     ///
     /// Names a claim of the wrong type.
-    pub fn read(claims: &Claims) -> Result<Self, String> {
-        let field = |name: &str, of: &str| {
-            let value = claims.get(name).unwrap_or(&Value::Null);
-            format!("json: cannot unmarshal {} into Go struct field idToken.{name} of type {of}", go_kind(value))
+    pub fn read(claims: &Claims) -> Result<Self, ClaimError> {
+        let field = |name: &'static str, wanted| ClaimError::FieldType {
+            name,
+            found: go_kind(claims.get(name).unwrap_or(&Value::Null)),
+            wanted,
         };
         for name in ["iss", "sub", "nonce", "at_hash"] {
             claims.get(name).map(read_text).transpose().map_err(|_| field(name, "string"))?;
@@ -84,35 +112,31 @@ impl Standard {
     /// # Errors
     ///
     /// Says why it is not.
-    pub fn check(&self, audiences: &[String], now: i64) -> Result<(), String> {
+    pub fn check(&self, audiences: &[String], now: i64) -> Result<(), ClaimError> {
         if !audiences.iter().any(|wanted| self.audiences.contains(wanted)) {
             return Err(match audiences {
-                [one] => format!("oidc: expected audience {one:?} got {}", listed(&self.audiences)),
-                many => format!("oidc: expected audience in {} got {}", listed(many), listed(&self.audiences)),
+                [one] => ClaimError::Audience { wanted: one.clone(), found: self.audiences.clone() },
+                many => ClaimError::Audiences { wanted: many.to_vec(), found: self.audiences.clone() },
             });
         }
         if self.expires < now {
-            return Err(format!("oidc: token is expired (Token Expiry: {})", shown(self.expires)));
+            return Err(ClaimError::Expired(self.expires));
         }
         match self.not_before {
-            Some(from) if now + LEEWAY_SECONDS < from => {
-                let (now, from) = (shown(now), shown(from));
-                Err(format!("oidc: current time {now} before the nbf (not before) time: {from}"))
-            }
+            Some(from) if now + LEEWAY_SECONDS < from => Err(ClaimError::NotYetValid { now, from }),
             _ => Ok(()),
         }
     }
 }
 
 /// Unix seconds, as a number or a quoted number.
-fn seconds(value: &Value) -> Result<i64, String> {
+fn seconds(value: &Value) -> Result<i64, ClaimError> {
     let number = match value {
         Value::Number(number) => number.as_i64().or_else(|| number.as_f64().map(|number| number as i64)),
         Value::String(text) => text.parse().ok().or_else(|| text.parse::<f64>().ok().map(|number| number as i64)),
         _ => None,
     };
-    number
-        .ok_or_else(|| format!("json: invalid number literal, trying to unmarshal {:?} into Number", value.to_string()))
+    number.ok_or_else(|| ClaimError::Number(value.to_string()))
 }
 
 /// Formats a time as Go does.
@@ -132,19 +156,19 @@ pub fn listed<T: std::fmt::Debug>(texts: &[T]) -> String {
 /// # Errors
 ///
 /// Reports any invalid entry among these addresses, also for other claims.
-pub fn elsewhere(claims: &Claims, name: &str) -> Result<Option<String>, String> {
+pub fn elsewhere(claims: &Claims, name: &str) -> Result<Option<String>, ClaimError> {
     let Some(names) = claims.get("_claim_names").filter(|names| !names.is_null()) else { return Ok(None) };
     let Value::Object(names) = names else {
-        return Err(format!("_claim_names: {}", unexpected(names, "map[string]string")));
+        return Err(ClaimError::ClaimNames(unexpected(names, "map[string]string").into()));
     };
     let sources = claims.get("_claim_sources").and_then(Value::as_object);
     let mut endpoints = BTreeMap::new();
     for (claim, source) in names {
-        let source = read_text(source).map_err(|why| format!("_claim_names: {why}"))?;
+        let source = read_text(source).map_err(|why| ClaimError::ClaimNames(why.into()))?;
         if source.is_empty() {
-            return Err("oidc: failed to obtain source from claim name".to_owned());
+            return Err(ClaimError::EmptySource);
         }
-        let found = sources.and_then(|sources| sources.get(&source)).ok_or("oidc: source does not exist")?;
+        let found = sources.and_then(|sources| sources.get(&source)).ok_or(ClaimError::UnknownSource)?;
         endpoints.insert(claim.as_str(), found.get("endpoint").and_then(Value::as_str).unwrap_or_default());
     }
     let endpoint = endpoints.get(name).filter(|endpoint| !endpoint.is_empty() && !claims.contains_key(name));

@@ -125,7 +125,7 @@ impl Configuration {
             let text = text::read(bytes).unwrap_or_default();
             faults.push(format!("yaml: unmarshal errors:\n  {}", yaml_keys::repeated(&text).join("\n  ")));
         }
-        faults.extend(shape::unknown_fields(&tree, version).map_err(ConfigurationError::Decoding)?);
+        faults.extend(shape::unknown_fields(&tree, version)?);
         if !faults.is_empty() {
             return Err(ConfigurationError::Strict(faults));
         }

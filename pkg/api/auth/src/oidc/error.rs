@@ -10,6 +10,8 @@ pub enum ConfigurationError {
     /// The text is not YAML, or not of this kind.
     #[error("{0}")]
     Decoding(String),
+    #[error("json: cannot unmarshal {found} into Go struct field {field} of type {wanted}")]
+    FieldType { found: &'static str, field: String, wanted: String },
     /// Unknown and repeated fields.
     #[error("strict decoding error: {}", .0.join(", "))]
     Strict(Vec<String>),
@@ -34,4 +36,25 @@ pub enum IssuerError {
     Unhealthy(Vec<String>),
     #[error("no answer in time")]
     Timeout,
+}
+
+/// Why the keys of one issuer cannot be fetched.
+#[derive(Debug, thiserror::Error)]
+pub enum KeySetError {
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("no answer within {seconds} seconds")]
+    Timeout { seconds: u64 },
+    #[error("the last attempt was too recent")]
+    TooRecent,
+    #[error("oidc: failed to decode provider discovery object: {0}")]
+    Discovery(serde_json::Error),
+    #[error("oidc: issuer did not match the issuer returned by provider, expected {expected:?} got {found:?}")]
+    OtherIssuer { expected: String, found: String },
+    #[error("oidc: jwks_uri {0:?} is no https URL")]
+    InsecureUri(String),
+    #[error("oidc: failed to decode keys: {0}")]
+    Decoding(serde_json::Error),
+    #[error("oidc: none of its {0} keys can be used")]
+    NoUsableKey(usize),
 }

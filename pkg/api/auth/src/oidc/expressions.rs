@@ -3,8 +3,25 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use cel::{Budget, Environment, Failure, Program, Type, Value, Variables};
+use cel::{Budget, CompileError, Environment, Failure, Program, Type, Value, Variables};
 use serde_json::Value as Json;
+
+/// Why an expression does not compile, or has no usable result.
+#[derive(Debug, thiserror::Error)]
+pub enum ExpressionError {
+    #[error(transparent)]
+    Compile(#[from] CompileError),
+    #[error("must evaluate to bool")]
+    NotBool,
+    #[error("expression '{text}' resulted in error: {failure}")]
+    Evaluation { text: String, failure: Failure },
+    #[error("{0} claim expression must return a string")]
+    NotString(&'static str),
+    #[error("expression must return a string or a list of strings")]
+    NotStrings,
+    #[error("validation expression '{text}' failed: {message}")]
+    RuleFailed { text: String, message: String },
+}
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
@@ -61,16 +78,16 @@ impl Expression {
     /// # Errors
     ///
     /// Says why it does not compile, in upstream's words.
-    pub fn new(text: &str, about: About, is_rule: bool) -> Result<Self, String> {
+    pub fn new(text: &str, about: About, is_rule: bool) -> Result<Self, ExpressionError> {
         let (told, environment) = match about {
             About::Claims => (&*CLAIMS_TOLD, &*CLAIMS),
             About::User => (&*USER, &*USER),
         };
-        let of = told.compile(text).map_err(|issues| format!("compilation failed: {issues}"))?;
+        let of = told.compile(text).map_err(CompileError::Issues)?;
         if is_rule && of != Type::Bool {
-            return Err("must evaluate to bool".to_owned());
+            return Err(ExpressionError::NotBool);
         }
-        Ok(Self { text: text.to_owned(), program: environment.program(text, &[]).map_err(|error| error.to_string())? })
+        Ok(Self { text: text.to_owned(), program: environment.program(text, &[])? })
     }
 
     /// Evaluates the expression on this data and converts the result with `read`.
@@ -84,10 +101,10 @@ impl Expression {
         data: &Json,
         budget: &mut Budget,
         read: impl FnOnce(Value<'_>) -> T,
-    ) -> Result<T, String> {
+    ) -> Result<T, ExpressionError> {
         let variables = Variables::new().with(about.name(), data);
         let outcome = self.program.run(&variables, budget);
-        outcome.map(read).map_err(|failure: Failure| format!("expression '{}' resulted in error: {failure}", self.text))
+        outcome.map(read).map_err(|failure| ExpressionError::Evaluation { text: self.text.clone(), failure })
     }
 
     /// Returns true if the expression selects a claim by field name, as `claims.email`, `claims.?email` and

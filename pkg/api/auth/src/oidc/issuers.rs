@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use tokio::task::JoinSet;
 
 use super::claims::{Claims, Standard, listed};
-use super::error::IssuerError;
+use super::error::{IssuerError, KeySetError};
 use super::keys::Algorithm;
 use super::mapping::Mapping;
 use super::source::{Documents, PAUSE, Source};
@@ -78,7 +78,7 @@ impl Issuer {
         };
         let why = match outcome {
             Ok(_) if self.source.known().version > 0 => return Ok(()),
-            Ok(_) => "the last attempt was too recent".to_owned(),
+            Ok(_) => KeySetError::TooRecent,
             Err(why) => why,
         };
         Err(format!("oidc: authenticator for issuer {:?} is not healthy: {why}", self.mapping.of.issuer.url))
@@ -177,7 +177,7 @@ impl Issuers {
             return Ok(None);
         };
         let (expires, keys) = self.verify(issuer, &unverified, &claims)?;
-        let user = Arc::new(issuer.mapping.user(&claims)?);
+        let user = Arc::new(issuer.mapping.user(&claims).map_err(|why| why.to_string())?);
         current.verified.insert(key, Verified { user: user.clone(), expires, issuer: issuer.clone(), keys });
         Ok(Some(user))
     }
@@ -187,7 +187,7 @@ impl Issuers {
         let refused = |why: String| format!("oidc: verify token: {why}");
         let standard =
             Standard::read(claims).map_err(|why| refused(format!("oidc: failed to unmarshal claims: {why}")))?;
-        standard.check(&issuer.mapping.of.issuer.audiences, self.now()).map_err(refused)?;
+        standard.check(&issuer.mapping.of.issuer.audiences, self.now()).map_err(|why| refused(why.to_string()))?;
         let algorithms = &self.options.algorithms;
         let algorithm = Algorithm::named(token.algorithm()).filter(|algorithm| algorithms.contains(algorithm));
         let algorithm = algorithm.ok_or_else(|| {
@@ -239,7 +239,11 @@ impl TokenAuthenticator for Issuers {
             Err(Refusal::Said(_)) => return false,
         };
         issuer.source.refresh(&issuer.mapping.of.issuer, version).await.unwrap_or_else(|why| {
-            tracing::warn!(issuer = issuer.mapping.of.issuer.url, why, "cannot fetch the keys of the issuer");
+            tracing::warn!(
+                issuer = issuer.mapping.of.issuer.url,
+                why = why.to_string(),
+                "cannot fetch the keys of the issuer"
+            );
             false
         })
     }

@@ -9,6 +9,8 @@ use ring::signature::{
 };
 use serde_json::Value;
 
+use super::error::KeySetError;
+
 /// The maximum number of keys per issuer: a token without a key ID is tried with all of them.
 const KEYS_MAX: usize = 64;
 
@@ -94,12 +96,11 @@ impl Key {
     /// # Errors
     ///
     /// Reports an invalid document, or one without a usable key.
-    pub fn read_set(document: &[u8]) -> Result<Vec<Self>, String> {
-        let document: Value =
-            serde_json::from_slice(document).map_err(|error| format!("oidc: failed to decode keys: {error}"))?;
+    pub fn read_set(document: &[u8]) -> Result<Vec<Self>, KeySetError> {
+        let document: Value = serde_json::from_slice(document).map_err(KeySetError::Decoding)?;
         let keys = document["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
         let usable: Vec<Self> = keys.iter().filter_map(Self::read).take(KEYS_MAX).collect();
-        if usable.is_empty() { Err(format!("oidc: none of its {} keys can be used", keys.len())) } else { Ok(usable) }
+        if usable.is_empty() { Err(KeySetError::NoUsableKey(keys.len())) } else { Ok(usable) }
     }
 
     fn read(key: &Value) -> Option<Self> {

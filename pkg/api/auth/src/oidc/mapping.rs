@@ -6,9 +6,53 @@ use apimachinery::UserInfo;
 use cel::{Budget, Value as CelValue};
 use serde_json::{Value, json};
 
-use super::claims::{self, Claims};
+use super::claims::{self, ClaimError, Claims};
 use super::configuration::JwtAuthenticator;
-use super::expressions::{About, Expression};
+use super::expressions::{About, Expression, ExpressionError};
+
+/// Why the claims of a token make no user.
+#[derive(Debug, thiserror::Error)]
+pub enum MappingError {
+    #[error("oidc: verify token: {0}")]
+    ClaimSources(ClaimError),
+    #[error(
+        "oidc: could not expand distributed claims: {claim:?} is not in the token but at {endpoint:?}, and is not \
+         fetched from there"
+    )]
+    Distributed { claim: String, endpoint: String },
+    #[error("oidc: error evaluating username claim expression: {0}")]
+    UsernameExpression(ExpressionError),
+    #[error("oidc: empty username via CEL expression is not allowed")]
+    EmptyUsername,
+    #[error("oidc: parse username claims {0:?}: {1}")]
+    UsernameClaim(String, ClaimError),
+    #[error("oidc: parse 'email_verified' claim: {0}")]
+    EmailVerifiedClaim(ClaimError),
+    #[error("oidc: email not verified")]
+    EmailNotVerified,
+    #[error("oidc: error evaluating group claim expression: {0}")]
+    GroupsExpression(ExpressionError),
+    #[error("oidc: parse groups claim {0:?}: {1}")]
+    GroupsClaim(String, ClaimError),
+    #[error("oidc: error evaluating uid claim expression: {0}")]
+    UidExpression(ExpressionError),
+    #[error("oidc: parse uid claim {0:?}: {1}")]
+    UidClaim(String, ClaimError),
+    #[error(transparent)]
+    ExtraExpression(#[from] ExpressionError),
+    #[error("oidc: error evaluating extra claim expression: {0}: {why}", why = ExpressionError::NotStrings)]
+    ExtraType(String),
+    #[error("oidc: required claim {0} not present in ID token")]
+    RequiredMissing(String),
+    #[error("oidc: parse claim {0}: {1}")]
+    RequiredClaim(String, ClaimError),
+    #[error("oidc: required claim {claim} value does not match. Got = {found}, want = {wanted}")]
+    RequiredValue { claim: String, found: String, wanted: String },
+    #[error("oidc: error evaluating claim validation expression: {0}")]
+    ClaimRule(ExpressionError),
+    #[error("oidc: error evaluating user info validation rule: {0}")]
+    UserRule(ExpressionError),
+}
 
 /// The rules of one issuer, compiled.
 #[derive(Clone, Debug, Default)]
@@ -31,15 +75,13 @@ pub struct Rule {
     pub message: String,
 }
 
-const NO_TEXTS: &str = "expression must return a string or a list of strings";
-
 impl Mapping {
     /// Returns the user if all rules hold.
     ///
     /// # Errors
     ///
     /// Says which rule failed, in upstream's words.
-    pub fn user(&self, claims: &Claims) -> Result<UserInfo, String> {
+    pub fn user(&self, claims: &Claims) -> Result<UserInfo, MappingError> {
         self.check_distributed(claims)?;
         let value = Value::Object(claims.clone());
         let mut budget = Budget::new(Budget::REQUEST_MAX);
@@ -51,14 +93,12 @@ impl Mapping {
             extra: self.extra(reading)?,
         };
         self.check_required(claims)?;
-        let failed = |why| format!("oidc: error evaluating claim validation expression: {why}");
-        check(&self.claim_rules, About::Claims, &value, &mut budget).map_err(failed)?;
+        check(&self.claim_rules, About::Claims, &value, &mut budget).map_err(MappingError::ClaimRule)?;
         if !self.user_rules.is_empty() {
             let told = json!({
                 "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra,
             });
-            let failed = |why| format!("oidc: error evaluating user info validation rule: {why}");
-            check(&self.user_rules, About::User, &told, &mut budget).map_err(failed)?;
+            check(&self.user_rules, About::User, &told, &mut budget).map_err(MappingError::UserRule)?;
         }
         add_authenticated(&mut user);
         Ok(user)
@@ -66,80 +106,65 @@ impl Mapping {
 
     /// Refuses tokens whose groups are distributed claims. Upstream fetches these from any address that a token names;
     /// this server does not. To ignore them would change the user's permissions.
-    fn check_distributed(&self, claims: &Claims) -> Result<(), String> {
+    fn check_distributed(&self, claims: &Claims) -> Result<(), MappingError> {
         let groups = &self.of.claim_mappings.groups.claim;
-        match claims::elsewhere(claims, groups).map_err(|why| format!("oidc: verify token: {why}"))? {
-            Some(endpoint) if !groups.is_empty() => Err(format!(
-                "oidc: could not expand distributed claims: {groups:?} is not in the token but at {endpoint:?}, and is not \
-                 fetched from there"
-            )),
+        match claims::elsewhere(claims, groups).map_err(MappingError::ClaimSources)? {
+            Some(endpoint) if !groups.is_empty() => Err(MappingError::Distributed { claim: groups.clone(), endpoint }),
             _ => Ok(()),
         }
     }
 
-    fn name(&self, reading: &mut Reading<'_>) -> Result<String, String> {
+    fn name(&self, reading: &mut Reading<'_>) -> Result<String, MappingError> {
         if let Some(expression) = &self.username {
-            let failed = |why| format!("oidc: error evaluating username claim expression: {why}");
-            let name = reading.text(expression, "username claim expression must return a string").map_err(failed)?;
-            return if name.is_empty() {
-                Err("oidc: empty username via CEL expression is not allowed".to_owned())
-            } else {
-                Ok(name)
-            };
+            let name = reading.text(expression, "username").map_err(MappingError::UsernameExpression)?;
+            return if name.is_empty() { Err(MappingError::EmptyUsername) } else { Ok(name) };
         }
         let (claims, mapping) = (reading.claims, &self.of.claim_mappings.username);
         let claim = &mapping.claim;
-        let name =
-            claims::text(claims, claim).map_err(|why| format!("oidc: parse username claims {claim:?}: {why}"))?;
+        let name = claims::text(claims, claim).map_err(|why| MappingError::UsernameClaim(claim.clone(), why))?;
         if claim == "email" && claims.contains_key("email_verified") {
             let verified = claims::flag(claims, "email_verified");
-            if !verified.map_err(|why| format!("oidc: parse 'email_verified' claim: {why}"))? {
-                return Err("oidc: email not verified".to_owned());
+            if !verified.map_err(MappingError::EmailVerifiedClaim)? {
+                return Err(MappingError::EmailNotVerified);
             }
         }
         Ok(mapping.prefix.clone().unwrap_or_default() + &name)
     }
 
-    fn groups(&self, reading: &mut Reading<'_>) -> Result<Vec<String>, String> {
+    fn groups(&self, reading: &mut Reading<'_>) -> Result<Vec<String>, MappingError> {
         if let Some(expression) = &self.groups {
-            let failed = |why| format!("oidc: error evaluating group claim expression: {why}");
             return reading
                 .texts(expression)
-                .and_then(|texts| texts.ok_or_else(|| NO_TEXTS.to_owned()))
-                .map_err(failed);
+                .and_then(|texts| texts.ok_or(ExpressionError::NotStrings))
+                .map_err(MappingError::GroupsExpression);
         }
         let mapping = &self.of.claim_mappings.groups;
         let Some(groups) = reading.claims.get(&mapping.claim).filter(|_| !mapping.claim.is_empty()) else {
             return Ok(Vec::new());
         };
         let groups = claims::texts(groups);
-        let groups = groups.map_err(|why| format!("oidc: parse groups claim {:?}: {why}", mapping.claim))?;
+        let groups = groups.map_err(|why| MappingError::GroupsClaim(mapping.claim.clone(), why))?;
         let prefix = mapping.prefix.as_deref().unwrap_or_default();
         Ok(groups.into_iter().map(|group| format!("{prefix}{group}")).collect())
     }
 
-    fn uid(&self, reading: &mut Reading<'_>) -> Result<String, String> {
+    fn uid(&self, reading: &mut Reading<'_>) -> Result<String, MappingError> {
         if let Some(expression) = &self.uid {
-            let failed = |why| format!("oidc: error evaluating uid claim expression: {why}");
-            return reading.text(expression, "uid claim expression must return a string").map_err(failed);
+            return reading.text(expression, "uid").map_err(MappingError::UidExpression);
         }
         match self.of.claim_mappings.uid.claim.as_str() {
             "" => Ok(String::new()),
-            claim => {
-                claims::text(reading.claims, claim).map_err(|why| format!("oidc: parse uid claim {claim:?}: {why}"))
-            }
+            claim => claims::text(reading.claims, claim).map_err(|why| MappingError::UidClaim(claim.to_owned(), why)),
         }
     }
 
-    fn extra(&self, reading: &mut Reading<'_>) -> Result<BTreeMap<String, Vec<String>>, String> {
+    fn extra(&self, reading: &mut Reading<'_>) -> Result<BTreeMap<String, Vec<String>>, MappingError> {
         let mut extra = BTreeMap::new();
         if let Some(id) = reading.claims.get("jti").and_then(Value::as_str).filter(|id| !id.is_empty()) {
             extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("JTI={id}")]);
         }
         for (key, expression) in &self.extra {
-            let values = reading.texts(expression)?.ok_or_else(|| {
-                format!("oidc: error evaluating extra claim expression: {}: {NO_TEXTS}", expression.text)
-            })?;
+            let values = reading.texts(expression)?.ok_or_else(|| MappingError::ExtraType(expression.text.clone()))?;
             if !values.is_empty() {
                 extra.insert(key.clone(), values);
             }
@@ -147,17 +172,15 @@ impl Mapping {
         Ok(extra)
     }
 
-    fn check_required(&self, claims: &Claims) -> Result<(), String> {
+    fn check_required(&self, claims: &Claims) -> Result<(), MappingError> {
         for rule in self.of.claim_validation_rules.iter().filter(|rule| !rule.claim.is_empty()) {
             let (claim, wanted) = (&rule.claim, &rule.required_value);
             if !claims.contains_key(claim) {
-                return Err(format!("oidc: required claim {claim} not present in ID token"));
+                return Err(MappingError::RequiredMissing(claim.clone()));
             }
-            let found = claims::text(claims, claim).map_err(|why| format!("oidc: parse claim {claim}: {why}"))?;
+            let found = claims::text(claims, claim).map_err(|why| MappingError::RequiredClaim(claim.clone(), why))?;
             if found != *wanted {
-                return Err(format!(
-                    "oidc: required claim {claim} value does not match. Got = {found}, want = {wanted}"
-                ));
+                return Err(MappingError::RequiredValue { claim: claim.clone(), found, wanted: wanted.clone() });
             }
         }
         Ok(())
@@ -173,13 +196,13 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    fn text(&mut self, expression: &Expression, otherwise: &str) -> Result<String, String> {
+    fn text(&mut self, expression: &Expression, mapped: &'static str) -> Result<String, ExpressionError> {
         let read = |value: CelValue<'_>| value.as_str().map(str::to_owned);
-        expression.run(About::Claims, self.value, self.budget, read)?.ok_or_else(|| otherwise.to_owned())
+        expression.run(About::Claims, self.value, self.budget, read)?.ok_or(ExpressionError::NotString(mapped))
     }
 
     /// Evaluates to the non-empty strings; `None` if the value is neither a string nor a list of strings.
-    fn texts(&mut self, expression: &Expression) -> Result<Option<Vec<String>>, String> {
+    fn texts(&mut self, expression: &Expression) -> Result<Option<Vec<String>>, ExpressionError> {
         let read = |value: CelValue<'_>| {
             let all = match value.as_str() {
                 Some(one) => vec![one.to_owned()],
@@ -192,14 +215,14 @@ impl Reading<'_> {
     }
 }
 
-fn check(rules: &[Rule], about: About, data: &Value, budget: &mut Budget) -> Result<(), String> {
-    let outcomes: Result<Vec<bool>, String> = rules
+fn check(rules: &[Rule], about: About, data: &Value, budget: &mut Budget) -> Result<(), ExpressionError> {
+    let outcomes: Result<Vec<bool>, ExpressionError> = rules
         .iter()
         .map(|rule| rule.expression.run(about, data, budget, |value| value.as_bool() == Some(true)))
         .collect();
     match rules.iter().zip(outcomes?).find(|(_, holds)| !holds) {
         Some((Rule { expression, message }, _)) => {
-            Err(format!("validation expression '{}' failed: {message}", expression.text))
+            Err(ExpressionError::RuleFailed { text: expression.text.clone(), message: message.clone() })
         }
         None => Ok(()),
     }

@@ -20,6 +20,8 @@ struct Struct {
 
 use Shape::{Flag, List, Named, Object, Text};
 
+use super::error::ConfigurationError;
+
 const CONFIGURATION: Struct = Struct {
     name: "AuthenticationConfiguration",
     fields: &[
@@ -85,7 +87,7 @@ const PREFIXED: Struct =
 /// # Errors
 ///
 /// Reports the first field of the wrong type.
-pub fn unknown_fields(tree: &Value, version: &'static str) -> Result<Vec<String>, String> {
+pub fn unknown_fields(tree: &Value, version: &'static str) -> Result<Vec<String>, ConfigurationError> {
     let mut reader = Reader { version, unknown: Vec::new() };
     reader.read(tree, &Object(&CONFIGURATION), &ValuePath::default())?;
     Ok(reader.unknown)
@@ -108,7 +110,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn read(&mut self, value: &Value, shape: &Shape, at: &ValuePath) -> Result<(), String> {
+    fn read(&mut self, value: &Value, shape: &Shape, at: &ValuePath) -> Result<(), ConfigurationError> {
         match (shape, value) {
             (_, Value::Null) | (Text | Named(_), Value::String(_)) | (Flag, Value::Bool(_)) => Ok(()),
             (List(item), Value::Array(items)) => items.iter().enumerate().try_for_each(|(index, value)| {
@@ -127,13 +129,11 @@ impl Reader {
                     }
                 }
             }),
-            _ => Err(format!(
-                "json: cannot unmarshal {} into Go struct field {}.{} of type {}",
-                go_kind(value),
-                at.owner,
-                at.field,
-                self.type_of(shape)
-            )),
+            _ => Err(ConfigurationError::FieldType {
+                found: go_kind(value),
+                field: format!("{}.{}", at.owner, at.field),
+                wanted: self.type_of(shape),
+            }),
         }
     }
 

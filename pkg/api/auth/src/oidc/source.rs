@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::configuration::Issuer;
-use super::error::FetchError;
+use super::error::{FetchError, KeySetError};
 use super::keys::Key;
 use super::url::{Parts, fault};
 
@@ -64,7 +64,7 @@ impl Source {
     /// # Errors
     ///
     /// Says why the keys cannot be fetched. A request that comes too soon after the last one is not an error.
-    pub async fn refresh(&self, issuer: &Issuer, version: u64) -> Result<bool, String> {
+    pub async fn refresh(&self, issuer: &Issuer, version: u64) -> Result<bool, KeySetError> {
         let mut asked = self.asked.lock().await;
         if self.known.read().version != version {
             return Ok(true);
@@ -77,7 +77,7 @@ impl Source {
         let fetched = timeout(PATIENCE, self.fetch(issuer)).await;
         // Requests that have waited for this attempt share its outcome.
         *asked = Some(Instant::now());
-        let keys = fetched.map_err(|_| format!("no answer within {} seconds", PATIENCE.as_secs()))??;
+        let keys = fetched.map_err(|_| KeySetError::Timeout { seconds: PATIENCE.as_secs() })??;
         let mut known = self.known.write();
         let is_new = *known.keys != keys;
         if is_new {
@@ -86,26 +86,19 @@ impl Source {
         Ok(is_new)
     }
 
-    async fn fetch(&self, issuer: &Issuer) -> Result<Vec<Key>, String> {
+    async fn fetch(&self, issuer: &Issuer) -> Result<Vec<Key>, KeySetError> {
         let url = match issuer.discovery_url.as_str() {
             "" => format!("{}/.well-known/openid-configuration", issuer.url.strip_suffix('/').unwrap_or(&issuer.url)),
             url => url.to_owned(),
         };
-        let document =
-            self.documents.get(&url, &issuer.certificate_authority).await.map_err(|error| error.to_string())?;
-        let Discovery { issuer: name, jwks_uri } = serde_json::from_slice(&document)
-            .map_err(|error| format!("oidc: failed to decode provider discovery object: {error}"))?;
+        let document = self.documents.get(&url, &issuer.certificate_authority).await?;
+        let Discovery { issuer: name, jwks_uri } = serde_json::from_slice(&document).map_err(KeySetError::Discovery)?;
         if name != issuer.url {
-            let expected = &issuer.url;
-            return Err(format!(
-                "oidc: issuer did not match the issuer returned by provider, expected {expected:?} got {name:?}"
-            ));
+            return Err(KeySetError::OtherIssuer { expected: issuer.url.clone(), found: name });
         }
         if fault(&jwks_uri).is_some() || !Parts::of(&jwks_uri).scheme.eq_ignore_ascii_case("https") {
-            return Err(format!("oidc: jwks_uri {jwks_uri:?} is no https URL"));
+            return Err(KeySetError::InsecureUri(jwks_uri));
         }
-        Key::read_set(
-            &self.documents.get(&jwks_uri, &issuer.certificate_authority).await.map_err(|error| error.to_string())?,
-        )
+        Key::read_set(&self.documents.get(&jwks_uri, &issuer.certificate_authority).await?)
     }
 }

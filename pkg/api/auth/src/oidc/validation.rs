@@ -188,7 +188,7 @@ fn authority_fault(pem: &str) -> Option<&'static str> {
 
 /// Compiles an expression, or adds the reason to `errors`.
 fn compile(text: &str, about: About, is_rule: bool, path: &Path, errors: &mut ErrorList) -> Option<Expression> {
-    Expression::new(text, about, is_rule).map_err(|why| errors.push(Error::invalid(path, text, why))).ok()
+    Expression::new(text, about, is_rule).map_err(|why| errors.push(Error::invalid(path, text, why.to_string()))).ok()
 }
 
 fn claim_rules(rules: &[ClaimValidationRule], path: &Path, errors: &mut ErrorList) -> Vec<Rule> {

@@ -13,6 +13,39 @@ use super::jwt::Unverified;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
 use crate::cache::Bounded;
 
+/// Why a token of this cluster is refused.
+#[derive(Debug, thiserror::Error)]
+enum ServiceAccountTokenError {
+    #[error("invalid signature")]
+    Signature,
+    #[error("Token is invalid: claims are missing or malformed")]
+    Malformed,
+    #[error("token has expired")]
+    Expired,
+    #[error("token is not valid yet")]
+    NotYetValid,
+    #[error("the token's subject does not match its service account")]
+    Subject,
+    #[error("Token has been invalidated")]
+    Invalidated,
+    #[error("Token does not match server's copy")]
+    Replaced,
+    #[error(
+        "the token in secret {secret} was marked invalid because nobody used it; request a token, or remove the label {INVALID_SINCE}"
+    )]
+    Unused { secret: String },
+    #[error("{kind} {name:?} has been deleted")]
+    Deleted { kind: &'static str, name: String },
+    #[error("{kind} UID ({found}) does not match claim ({claimed})")]
+    Uid { kind: &'static str, found: String, claimed: String },
+}
+
+impl From<ServiceAccountTokenError> for TokenError {
+    fn from(error: ServiceAccountTokenError) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
 /// Tolerated difference between clocks. An object also remains valid this long after its deletion was requested.
 const LEEWAY_SECONDS: i64 = 60;
 const CACHED_TOKENS_MAX: usize = 8192;
@@ -80,7 +113,7 @@ impl Verifier {
     }
 
     /// Returns the claims after verifying signature and form; `Ok(None)` for a token of another issuer.
-    fn prove(&self, token: &str) -> Result<Option<Proven>, String> {
+    fn prove(&self, token: &str) -> Result<Option<Proven>, ServiceAccountTokenError> {
         let key = Bounded::<Proven>::key(token.as_bytes());
         let keys = self.issuer.keys().current();
         if let Some((proven, _)) = self.proven.get(&key).filter(|(_, then)| Arc::ptr_eq(then, &keys)) {
@@ -97,7 +130,7 @@ impl Verifier {
             return Ok(None);
         }
         if !unverified.is_signed_by(&self.issuer.verifying_keys()) {
-            return Err("invalid signature".to_owned());
+            return Err(ServiceAccountTokenError::Signature);
         }
         let proven = if legacy {
             unverified.claims().map(|claims| Proven::Legacy(Arc::new(claims)))
@@ -107,7 +140,7 @@ impl Verifier {
                 Proven::Bound(Arc::new((claims, user)))
             })
         };
-        let proven = proven.ok_or("Token is invalid: claims are missing or malformed")?;
+        let proven = proven.ok_or(ServiceAccountTokenError::Malformed)?;
         self.proven.insert(key, (proven.clone(), keys));
         Ok(Some(proven))
     }
@@ -116,19 +149,19 @@ impl Verifier {
         i64::try_from(self.clock.wall().as_secs()).unwrap_or(i64::MAX)
     }
 
-    fn check_bound(&self, claims: &Claims, user: &Arc<UserInfo>) -> Result<Arc<UserInfo>, String> {
+    fn check_bound(&self, claims: &Claims, user: &Arc<UserInfo>) -> Result<Arc<UserInfo>, ServiceAccountTokenError> {
         let now = self.now();
         if now >= claims.exp.saturating_add(LEEWAY_SECONDS) {
-            return Err("token has expired".to_owned());
+            return Err(ServiceAccountTokenError::Expired);
         }
         if now < claims.nbf.saturating_sub(LEEWAY_SECONDS) {
-            return Err("token is not valid yet".to_owned());
+            return Err(ServiceAccountTokenError::NotYetValid);
         }
         let private = &claims.private;
         let namespace = private.namespace.as_str();
         let account = &private.serviceaccount;
         if claims.sub != user.name {
-            return Err("the token's subject does not match its service account".to_owned());
+            return Err(ServiceAccountTokenError::Subject);
         }
         self.live("service account", account, self.lister.service_account(namespace, &account.name))?;
         if let Some(secret) = &private.secret {
@@ -143,25 +176,22 @@ impl Verifier {
         Ok(user.clone())
     }
 
-    fn check_legacy(&self, claims: &LegacyClaims, token: &str) -> Result<Arc<UserInfo>, String> {
+    fn check_legacy(&self, claims: &LegacyClaims, token: &str) -> Result<Arc<UserInfo>, ServiceAccountTokenError> {
         let namespace = claims.namespace.as_str();
         let account = ObjectRef::new(&*claims.service_account_name, &*claims.service_account_uid);
         if claims.sub != super::claims::service_account_user(namespace, &account.name) {
-            return Err("the token's subject does not match its service account".to_owned());
+            return Err(ServiceAccountTokenError::Subject);
         }
         let secret = self.lister.secret(namespace, &claims.secret_name);
-        let secret = secret.filter(|s| s.deletion_timestamp.is_none()).ok_or("Token has been invalidated")?;
+        let secret = secret.filter(|s| s.deletion_timestamp.is_none()).ok_or(ServiceAccountTokenError::Invalidated)?;
         let same = ring::digest::digest(&ring::digest::SHA256, &secret.token).as_ref()
             == ring::digest::digest(&ring::digest::SHA256, token.as_bytes()).as_ref();
         if !same {
-            return Err("Token does not match server's copy".to_owned());
+            return Err(ServiceAccountTokenError::Replaced);
         }
         self.note_use(namespace, &claims.secret_name, &secret);
         if secret.is_invalid {
-            return Err(format!(
-                "the token in secret {namespace}/{} was marked invalid because nobody used it; request a token, or remove the label {INVALID_SINCE}",
-                claims.secret_name
-            ));
+            return Err(ServiceAccountTokenError::Unused { secret: format!("{namespace}/{}", claims.secret_name) });
         }
         self.live("service account", &account, self.lister.service_account(namespace, &account.name))?;
         Ok(user_info(namespace, &account, std::collections::BTreeMap::new()).into())
@@ -181,13 +211,16 @@ impl Verifier {
         }
     }
 
-    fn live(&self, kind: &str, claimed: &ObjectRef, found: Option<BoundObject>) -> Result<(), String> {
-        let found = found.ok_or_else(|| format!("{kind} {:?} has been deleted", claimed.name))?;
-        if found.deletion_timestamp.is_some_and(|at| at < self.now() - LEEWAY_SECONDS) {
-            return Err(format!("{kind} {:?} has been deleted", claimed.name));
-        }
+    fn live(
+        &self,
+        kind: &'static str,
+        claimed: &ObjectRef,
+        found: Option<BoundObject>,
+    ) -> Result<(), ServiceAccountTokenError> {
+        let found = found.filter(|found| found.deletion_timestamp.is_none_or(|at| at >= self.now() - LEEWAY_SECONDS));
+        let found = found.ok_or_else(|| ServiceAccountTokenError::Deleted { kind, name: claimed.name.clone() })?;
         if found.uid != claimed.uid {
-            return Err(format!("{kind} UID ({}) does not match claim ({})", found.uid, claimed.uid));
+            return Err(ServiceAccountTokenError::Uid { kind, found: found.uid, claimed: claimed.uid.clone() });
         }
         Ok(())
     }
@@ -195,7 +228,7 @@ impl Verifier {
 
 impl TokenAuthenticator for Verifier {
     fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
-        let Some(proven) = self.prove(token).map_err(TokenError::Invalid)? else { return Ok(None) };
+        let Some(proven) = self.prove(token)? else { return Ok(None) };
         let wanted = if audiences.is_empty() { &self.audiences } else { audiences };
         // A legacy token names no audience: it is meant for the API server.
         let meant = match &proven {
@@ -210,7 +243,7 @@ impl TokenAuthenticator for Verifier {
             Proven::Bound(bound) => self.check_bound(&bound.0, &bound.1),
             Proven::Legacy(claims) => self.check_legacy(claims, token),
         };
-        Ok(Some(VerifiedToken { user: user.map_err(TokenError::Invalid)?, audiences: met }))
+        Ok(Some(VerifiedToken { user: user?, audiences: met }))
     }
 }
 

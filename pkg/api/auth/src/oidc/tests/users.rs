@@ -20,7 +20,7 @@ fn told(user: Result<UserInfo, String>) -> String {
 
 fn check(mapping: &Mapping, rows: &[(Value, &str)]) {
     for (claims, want) in rows {
-        let found = told(mapping.user(claims.as_object().unwrap()));
+        let found = told(mapping.user(claims.as_object().unwrap()).map_err(|why| why.to_string()));
         assert_eq!(found, *want, "{claims}");
     }
 }
