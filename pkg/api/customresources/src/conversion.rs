@@ -1,4 +1,5 @@
 //! Conversion between the versions of a custom kind.
+//! See <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definition-versioning/>.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
 //! API priority and fairness (KEP-1040): requests belong to flows, flows to priority levels, and each level has a
 //! number of seats, so that no client can starve the others. Follows `k8s.io/apiserver/pkg/util/flowcontrol`.
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>.
 //!
 //! FlowSchemas and PriorityLevelConfigurations are compiled into one index that requests read without a lock. A request
 //! that finds a free seat costs one short lock; others wait in the queues of their level. Levels, schemas, queues and

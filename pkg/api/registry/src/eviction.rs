@@ -1,4 +1,5 @@
 //! `pods/eviction`: a deletion that respects disruption budgets.
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/api-eviction/>.
 
 use apimachinery::labels::LabelSelector;
 use apimachinery::meta::{ObjectExt as _, object_mut};

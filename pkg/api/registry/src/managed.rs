@@ -1,4 +1,5 @@
 //! Field ownership: applies `apimachinery::managed` to the objects of the registry.
+//! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 //!
 //! As in upstream, owners are determined after defaulting and before admission, in the version of the client. A write
 //! that would only change times in `managedFields` is skipped.

@@ -20,27 +20,6 @@ pub fn default_value(gvk: &GroupVersionKind, path: &str) -> Option<Value> {
     None
 }
 
-/// Sets the declared defaults of missing fields in every existing struct. Idempotent.
-pub fn apply_defaults(gvk: &GroupVersionKind, object: &mut Value) {
-    if let (Some(type_), Some(map)) = (Type::of(gvk), object.as_object_mut()) {
-        walk_mut(type_, map, &mut set_defaults);
-    }
-}
-
-fn set_defaults(type_: Type, map: &mut Map<String, Value>) {
-    for field in type_.fields().filter(|f| !f.default_text().is_empty()) {
-        // A default that canonical form drops ("" for an optional text) has no effect.
-        if map.contains_key(field.name())
-            || (field.vanishes() && matches!(field.default_text(), "\"\"" | "0" | "false"))
-        {
-            continue;
-        }
-        if let Ok(default) = serde_json::from_str(field.default_text()) {
-            map.insert(field.name().to_owned(), default);
-        }
-    }
-}
-
 /// Calls `visit` for every struct of an object with its type, outer ones first.
 pub fn walk_mut(type_: Type, map: &mut Map<String, Value>, visit: &mut impl FnMut(Type, &mut Map<String, Value>)) {
     visit(type_, map);

@@ -26,7 +26,7 @@ use serde_json::Value;
 pub use apimachinery::decode::go_kind;
 pub use conform::{conform, conform_to};
 pub use decode::{decode, decode_error, strict_error, strict_messages};
-pub use defaults::{apply_defaults, default_value, walk, walk_mut};
+pub use defaults::{default_value, walk, walk_mut};
 pub use merge::Schema;
 pub use present::{complete, complete_converted, zero_struct};
 pub use table::{Base, Container, Field, Type, roots};

@@ -201,10 +201,8 @@ fn strict_texts() {
 fn declared_defaults() {
     assert_eq!(default_value(&deployment(), "spec.template.spec.containers.ports.protocol"), Some(json!("TCP")));
     assert_eq!(default_value(&deployment(), "spec.replicas"), None);
-    let mut object = json!({"spec": {"ports": [{"port": 80}, {"port": 53, "protocol": "UDP"}]}});
+    let object = json!({"spec": {"ports": [{"port": 80}, {"port": 53, "protocol": "UDP"}]}});
     let service = GroupVersionKind::new("", "v1", "Service");
-    apply_defaults(&service, &mut object);
-    assert_eq!(object["spec"]["ports"], json!([{"port": 80, "protocol": "TCP"}, {"port": 53, "protocol": "UDP"}]));
     let mut places = Vec::new();
     let map = object.as_object().unwrap();
     walk(Type::of(&service).unwrap(), map, "", &mut |t, _, path| places.push(format!("{path}:{}", t.short_name())));

@@ -1,5 +1,6 @@
 //! Schemas of custom resources, for their definitions and their objects.
 //! Follows `k8s.io/apiextensions-apiserver/pkg/apiserver/schema`.
+//! See <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
 //!
 //! The crate knows no concrete kind and does no I/O. [`definition`] checks the schemas of a definition before it is
 //! stored. [`Schemas`] is the compact form that is kept afterwards: it prunes, defaults and validates objects, and

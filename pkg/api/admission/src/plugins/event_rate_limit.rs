@@ -1,4 +1,5 @@
 //! EventRateLimit, off by default: token buckets for the writes of Events.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#eventratelimit>.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;

@@ -1,4 +1,5 @@
 //! The built-in plugins, one per file, under upstream's names.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>.
 
 mod always_pull_images;
 mod certificates;

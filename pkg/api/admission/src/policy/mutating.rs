@@ -1,4 +1,5 @@
 //! MutatingAdmissionPolicies: expressions that change objects, by apply configurations or JSON patches.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/mutating-admission-policy/>.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! ValidatingAdmissionPolicies: expressions that must all be true for a request.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/>.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
 //! Admission webhooks: external servers that check and change objects, registered by MutatingWebhookConfigurations and
 //! ValidatingWebhookConfigurations. Follows `k8s.io/apiserver/pkg/admission/plugin/webhook`.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
 //!
 //! Start reading at [`Webhooks`], which calls them in order. `review` builds the request, `answer` parses the response,
 //! and `patch` applies the changes. [`Caller`] connects to the servers.

@@ -1,6 +1,7 @@
 //! Applies the JSON patches of webhooks like upstream's library, which is more lenient than the standard: it accepts a
 //! `replace` of a missing key and a path without its leading slash, and published webhooks rely on both. The code for
 //! PATCH requests is strict. Errors have upstream's texts.
+//! See <https://www.rfc-editor.org/rfc/rfc6902>.
 
 use apimachinery::decode::{DEPTH_MAX, go_kind};
 use apimachinery::meta::ObjectExt as _;

@@ -1,4 +1,5 @@
 //! Parses an Accept header, with the order of upstream's library.
+//! See <https://www.rfc-editor.org/rfc/rfc9110#section-12.5.1>.
 
 /// More entries than any client sends; the rest is ignored.
 const ENTRIES_MAX: usize = 64;

@@ -1,4 +1,5 @@
 //! Handles requests for resources. Follows `k8s.io/apiserver/pkg/endpoints/handlers`.
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/>.
 
 mod components;
 mod decode;

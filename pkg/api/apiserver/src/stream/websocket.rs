@@ -1,4 +1,5 @@
 //! Sends logs and watches as WebSocket messages, for clients that cannot read a body while it arrives.
+//! See <https://www.rfc-editor.org/rfc/rfc6455>.
 
 use std::time::Duration;
 

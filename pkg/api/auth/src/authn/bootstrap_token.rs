@@ -1,5 +1,6 @@
 //! Bootstrap tokens: Secrets of type `bootstrap.kubernetes.io/token` in `kube-system`, read as upstream's authenticator
 //! of the same name does.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Authentication: who is making this request?
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>.
 
 mod bearer;
 pub mod bootstrap_token;

@@ -1,4 +1,5 @@
 //! Authorization: may this user do this? Authorizers answer from memory, within microseconds; only a webhook does not.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
 
 mod privileged;
 mod review;

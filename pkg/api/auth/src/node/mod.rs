@@ -1,5 +1,6 @@
 //! Permissions of kubelets: read what the node's own pods need, and write about the node itself. Start reading at
 //! [`NodeAuthorizer`]. Follows `k8s.io/kubernetes/plugin/pkg/auth/authorizer/node`.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/node/>.
 
 mod authorizer;
 mod graph;

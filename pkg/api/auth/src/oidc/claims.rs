@@ -1,4 +1,5 @@
 //! Reads claims as Go does: `null` counts as absent, and error texts are Go's.
+//! See <https://openid.net/specs/openid-connect-core-1_0.html#IDToken>.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
 //! Keys of issuers (JSON Web Key Sets), and verification of their signatures.
+//! See <https://www.rfc-editor.org/rfc/rfc7517>.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

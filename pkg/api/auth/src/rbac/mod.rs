@@ -1,5 +1,6 @@
 //! Role-based access control: roles, bindings, and the permissions that follow from them. Start reading at [`Policy`].
 //! Follows `k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac`.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
 
 mod covers;
 mod escalation;

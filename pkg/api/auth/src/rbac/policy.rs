@@ -74,22 +74,6 @@ impl Policy {
         *self.0.write() = state;
     }
 
-    /// Replaces all objects of one kind at once, after a watch fell behind and deletions may have been missed. A
-    /// deleted binding must not keep granting permissions.
-    pub fn replace_kind(&self, kind: &str, objects: impl IntoIterator<Item = Value>) {
-        let objects: Vec<Value> = objects.into_iter().collect();
-        let mut state = self.0.write();
-        match kind {
-            "ClusterRole" => state.cluster_roles.clear(),
-            "Role" => state.roles.clear(),
-            "ClusterRoleBinding" => drop(state.scopes.remove("")),
-            "RoleBinding" => state.scopes.retain(|namespace, _| namespace.is_empty()),
-            _ => return,
-        }
-        objects.iter().filter(|object| object.kind() == kind).for_each(|object| state.put(object));
-        state.aggregate();
-    }
-
     /// Adds or updates an object; other kinds are ignored.
     pub fn upsert(&self, object: &Value) {
         let mut state = self.0.write();

@@ -1,5 +1,6 @@
 //! JSON Web Tokens in compact form, signed and verified by ring. The key that `kid` names determines the algorithm; the
 //! header's own `alg` must match it.
+//! See <https://www.rfc-editor.org/rfc/rfc7519>.
 //!
 //! The crate `jsonwebtoken` 12 cannot use ring. It needs a second library for cryptography: AWS-LC, which is built from C,
 //! or 25 crates of RustCrypto. Only the framing is ours.

@@ -1,6 +1,7 @@
 //! ServiceAccount tokens: JSON Web Tokens signed with the cluster's key. They are bound to a Pod, Secret or Node and
 //! valid while all of these exist. Start reading at [`Issuer`] and [`Verifier`].
 //! Follows `k8s.io/kubernetes/pkg/serviceaccount`.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/>.
 
 mod claims;
 mod discovery;

@@ -1,4 +1,5 @@
 //! Fields, numbers and lengths, without knowledge of types.
+//! See <https://protobuf.dev/programming-guides/encoding/>.
 
 use super::{ProtobufError, Result};
 
