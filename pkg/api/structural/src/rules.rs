@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, RwLock};
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::Tree;
 use cel::{Budget, Environment, Failure, Program, Type, Variables, kubernetes};
 use serde_json::Value;
 

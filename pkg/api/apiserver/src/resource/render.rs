@@ -5,14 +5,13 @@
 //! to be decoded for every selector and patch.
 
 use apimachinery::compact::Cursor;
-use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupVersion};
 use bytes::Bytes;
 use http::StatusCode;
 use registry::{Found, StoredObject};
 use schema::Type;
 use schema::protobuf::{self, Envelope};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::partial::{malformed, partial, put_partial};
 use super::table;
@@ -174,6 +173,8 @@ pub fn api_version(found: Found<'_>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
