@@ -6,13 +6,13 @@
 
 mod conform;
 mod decode;
-mod defaults;
 pub mod fill;
 mod merge;
 mod present;
 pub mod protobuf;
 pub mod stored;
 mod table;
+mod walk;
 
 #[cfg(test)]
 mod round_trips;
@@ -26,7 +26,6 @@ use serde_json::Value;
 pub use apimachinery::decode::go_kind;
 pub use conform::{conform, conform_to};
 pub use decode::{decode, decode_error, strict_error, strict_messages};
-pub use defaults::{default_value, walk, walk_mut};
 pub use merge::Schema;
 pub use present::{complete, complete_converted, zero_struct};
 pub use table::{Base, Container, Field, Type, roots};

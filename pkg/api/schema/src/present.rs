@@ -7,8 +7,8 @@ use std::sync::{LazyLock, OnceLock};
 use apimachinery::patch::{Present, TypeId};
 use serde_json::{Map, Value};
 
-use crate::defaults::walk_mut;
 use crate::table::{Base, Container, Field, Type};
+use crate::walk::walk_mut;
 
 type Fields = Box<[(&'static str, Present)]>;
 

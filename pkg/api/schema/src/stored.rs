@@ -6,9 +6,9 @@
 use apimachinery::compact::Cursor;
 use serde_json::Value;
 
-use crate::defaults::walk_mut;
 use crate::present::{add_unset, always_present};
 use crate::table::{Container, Field, Type};
+use crate::walk::walk_mut;
 
 /// Fields whose `null` the gateway of 0.2.0, or the proxy, DNS and scheduler of 0.1.0 cannot read. They would miss all
 /// further objects of the kind.

@@ -198,18 +198,6 @@ fn strict_texts() {
 }
 
 #[test]
-fn declared_defaults() {
-    assert_eq!(default_value(&deployment(), "spec.template.spec.containers.ports.protocol"), Some(json!("TCP")));
-    assert_eq!(default_value(&deployment(), "spec.replicas"), None);
-    let object = json!({"spec": {"ports": [{"port": 80}, {"port": 53, "protocol": "UDP"}]}});
-    let service = GroupVersionKind::new("", "v1", "Service");
-    let mut places = Vec::new();
-    let map = object.as_object().unwrap();
-    walk(Type::of(&service).unwrap(), map, "", &mut |t, _, path| places.push(format!("{path}:{}", t.short_name())));
-    assert_eq!(places, [":Service", "spec:ServiceSpec", "spec.ports[0]:ServicePort", "spec.ports[1]:ServicePort"]);
-}
-
-#[test]
 fn merges_by_the_table() {
     let mut object = json!({"spec": {"template": {"spec": {"containers": [{"name": "a", "image": "x"}, {"name": "b", "image": "y"}]}}}});
     let patch = json!({"spec": {"template": {"spec": {"containers": [{"name": "b", "image": "z"}]}}}});
