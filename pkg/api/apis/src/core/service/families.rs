@@ -8,7 +8,7 @@ use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
 use serde_json::{Map, Value};
 
-use super::validate;
+use super::validate::{self, contradictions};
 use crate::addresses::sloppy_ip;
 use crate::tree::{Fill, Tree, spec_mut};
 
