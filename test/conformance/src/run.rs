@@ -12,10 +12,6 @@ use crate::{Cluster, Test, beyond, tests};
 
 /// Number of concurrent tests. Tests mostly wait.
 const AT_ONCE: usize = 12;
-/// A busy machine can make a test fail, so this many run once more. The output shows both attempts.
-const RETRIED_MAX: usize = 3;
-/// These look for races between servers, which may show only now and then. They get no second attempt.
-const NEVER_RETRIED: &[&str] = &["next_request::", "node_ports::"];
 /// Time limit for a test.
 const LIMIT: Duration = Duration::from_secs(240);
 /// Tests that would disturb others, for example by removing all history, run last.
@@ -31,26 +27,19 @@ pub async fn run(client: &Client, kubectl: &Kubectl, filters: &[String]) -> anyh
     let chosen = all.filter(|t| filters.is_empty() || filters.iter().any(|f| t.name.contains(f.as_str())));
     let (alone, together): (Vec<Test>, Vec<Test>) = chosen.partition(|t| ALONE.contains(&t.name));
     anyhow::ensure!(!alone.is_empty() || !together.is_empty(), "no test is named like {filters:?}");
-    let failures = async |tests: Vec<Test>, at_once, prefix| {
-        let outcomes =
-            futures::stream::iter(tests).map(|t| reported(client, kubectl, t, prefix)).buffer_unordered(at_once);
+    let failures = async |tests: Vec<Test>, at_once| {
+        let outcomes = futures::stream::iter(tests).map(|t| reported(client, kubectl, t)).buffer_unordered(at_once);
         outcomes.filter_map(async |(test, passed)| (!passed).then_some(test)).collect::<Vec<Test>>().await
     };
-    let mut failed = failures(together, AT_ONCE, "").await;
-    failed.extend(failures(alone, 1, "").await);
-    let is_final = |test: &Test| NEVER_RETRIED.iter().any(|module| test.name.starts_with(module));
-    if (1..=RETRIED_MAX).contains(&failed.len()) && !failed.iter().any(is_final) {
-        println!("trying again, one at a time: {}", failed.iter().map(|test| test.name).collect::<Vec<_>>().join(" "));
-        // The namespaces of the first attempt may still exist.
-        failed = failures(failed, 1, "again_").await;
-    }
+    let mut failed = failures(together, AT_ONCE).await;
+    failed.extend(failures(alone, 1).await);
     Ok(failed.into_iter().map(|test| test.name).collect())
 }
 
 /// Runs a test and prints the result.
-async fn reported(client: &Client, kubectl: &Kubectl, test: Test, prefix: &str) -> (Test, bool) {
+async fn reported(client: &Client, kubectl: &Kubectl, test: Test) -> (Test, bool) {
     let begun = Instant::now();
-    let one = AssertUnwindSafe(one(client, kubectl, test, prefix)).catch_unwind();
+    let one = AssertUnwindSafe(one(client, kubectl, test)).catch_unwind();
     let outcome = match tokio::time::timeout(LIMIT, one).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(_)) => Err(anyhow::anyhow!("panicked")),
@@ -64,10 +53,8 @@ async fn reported(client: &Client, kubectl: &Kubectl, test: Test, prefix: &str) 
     (test, outcome.is_ok())
 }
 
-async fn one(client: &Client, kubectl: &Kubectl, test: Test, prefix: &str) -> anyhow::Result<()> {
-    let cluster = Cluster::prepare(client.clone(), kubectl.clone(), &format!("{prefix}{}", test.name))
-        .await
-        .context("a namespace")?;
+async fn one(client: &Client, kubectl: &Kubectl, test: Test) -> anyhow::Result<()> {
+    let cluster = Cluster::prepare(client.clone(), kubectl.clone(), test.name).await.context("a namespace")?;
     let outcome = (test.run)(&cluster).await;
     outcome.and(cluster.clean().await.context("cleaning up"))
 }
