@@ -47,7 +47,10 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
     machines.hosts[0].kubectl()?.run("delete pods --all --wait=false")?;
     wait_until_whole(&mut machines.hosts, limit).await.context("after replacing all pods of the healed cluster")?;
     refusals::check_hosts("clusters")?;
-    println!("whole {:.1} s after the last repair; {changes} changes were accepted meanwhile", took.as_secs_f64());
+    testkit::summarize(&format!(
+        "whole {:.1} s after the last repair; {changes} changes were accepted meanwhile",
+        took.as_secs_f64()
+    ));
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use e2e::host;
 use e2e::hosts::Host;
 use e2e::http::Target;
@@ -15,7 +15,6 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::caller::Caller;
-use crate::views::views;
 
 pub const SERVERS_PATH: &str = "/v1-coracle/servers";
 /// The message of a server that ends because it is no longer a member. The member list alone may be outdated.
@@ -36,8 +35,6 @@ pub struct Server {
 
 impl Server {
     fn new(name: &str, number: u8) -> anyhow::Result<Self> {
-        // The end of an earlier host's link disappears after its namespace.
-        let _ = host::shell(&format!("ip link delete host{number}"));
         let host = Host::start(name, number)?;
         let path = host::work_dir().join(name).join("etc/faults");
         let wrong = File::options().create(true).truncate(true).write(true).open(&path).context("the faults' file")?;
@@ -214,10 +211,7 @@ impl Group {
             if together == self.voters && members.len() == self.voters {
                 return Ok(());
             }
-            if Instant::now() > until {
-                let views = views(self).await.join("\n  ");
-                bail!("the servers are not together after {limit:?}:\n  {views}");
-            }
+            ensure!(Instant::now() < until, "the servers are not together after {limit:?}");
             sleep(Duration::from_millis(500)).await;
         }
     }

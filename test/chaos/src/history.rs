@@ -1,4 +1,4 @@
-//! Runs one history after the other: a period of faults, a period of recovery, then the verdict.
+//! Runs one history: a period of faults, a period of recovery, then the verdict.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use e2e::host;
 use histories::{order, register, watch};
 use hyper::Method;
@@ -21,6 +21,7 @@ use crate::faults::{Done, carry_out};
 use crate::group::Group;
 use crate::plan::plan;
 use crate::registers::{Record, Shared, client, name};
+use crate::seeds::own_seed;
 use crate::views::views;
 use crate::watching::{Habits, LAST, Told, follow};
 
@@ -38,27 +39,16 @@ const TOLD_LIMIT: Duration = Duration::from_secs(30);
 const LEAST: usize = 100;
 const ENOUGH_LIMIT: Duration = Duration::from_secs(10);
 
-/// Runs all histories of this lane. Returns whether all are valid.
-pub async fn run(options: &HistoryOptions) -> anyhow::Result<bool> {
-    let mut good = true;
-    for seed in options.seed..options.seed + options.count {
-        let outcome = one(seed, Duration::from_secs(options.duration)).await;
-        let outcome = outcome.with_context(|| format!("seed {seed}"));
-        match outcome {
-            Ok(outcome) => {
-                println!("{}", outcome.line(seed));
-                if !outcome.violations.is_empty() {
-                    good = false;
-                    keep(&options.keep.join(seed.to_string()), &outcome)?;
-                }
-            }
-            Err(error) => {
-                good = false;
-                println!("FAIL seed {seed}: {error:#}");
-            }
-        }
+/// Runs the history of this process's seed, and keeps its data if it is invalid.
+pub async fn run(options: &HistoryOptions) -> anyhow::Result<()> {
+    let seed = own_seed().context("no seed")?;
+    let outcome = one(seed, Duration::from_secs(options.duration)).await?;
+    testkit::summarize(&outcome.line());
+    if !outcome.violations.is_empty() {
+        keep(&options.keep.join(seed.to_string()), &outcome)?;
+        bail!("the history has {} violations", outcome.violations.len());
     }
-    Ok(good)
+    Ok(())
 }
 
 /// The result of a history.
@@ -73,14 +63,13 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn line(&self, seed: u64) -> String {
-        let verdict = if self.violations.is_empty() { "PASS" } else { "FAIL" };
+    fn line(&self) -> String {
         let (record, done) = (&self.record, &self.done);
         let events: usize = self.told.iter().map(|told| told.watcher.events.len()).sum();
         let sum = |of: fn(&Told) -> usize| self.told.iter().map(of).sum::<usize>();
         let faults = done.counts.iter().fold(String::new(), |text, (kind, count)| text + &format!(" {kind} {count},"));
         let mut line = format!(
-            "{verdict} seed {seed}: {} operations, {} unknown, {} refused; {events} events, {} resumed, {} expired;{faults} \
+            "{} operations, {} unknown, {} refused; {events} events, {} resumed, {} expired;{faults} \
              revived {}; works after {:.1} s, together after {:.1} s",
             record.known,
             record.unknown,
@@ -99,7 +88,6 @@ impl Outcome {
 }
 
 async fn one(seed: u64, duration: Duration) -> anyhow::Result<Outcome> {
-    println!("seed {seed}");
     let group = Arc::new(Group::start(1, 0).await?);
     let (path, from) = namespace(&group).await?;
     let shared = Arc::new(Shared::new(&path));
@@ -131,7 +119,7 @@ async fn one(seed: u64, duration: Duration) -> anyhow::Result<Outcome> {
         violations.push(format!("nothing could be written for {works:?} after the last fault"));
     }
     if let Err(error) = repaired.await? {
-        violations.push(format!("{error:#}"));
+        violations.push(format!("{error:#}:\n  {}", views(&group).await.join("\n  ")));
     }
     let together = peace.elapsed();
     let enough = Instant::now() + ENOUGH_LIMIT;

@@ -41,8 +41,8 @@ struct Round {
     back: Duration,
 }
 
-/// Kills the leader as often as requested. Returns whether all limits were met.
-pub async fn run(options: &KillOptions) -> anyhow::Result<bool> {
+/// Kills the leader as often as requested. Fails if a limit was not met.
+pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
     println!("seed {}", options.seed);
     let group = Arc::new(Group::start(0, 1).await?);
     let mut caller = group.caller(PATIENCE);
@@ -117,8 +117,8 @@ pub async fn run(options: &KillOptions) -> anyhow::Result<bool> {
     for breach in breaches.iter().take(20) {
         println!("BREACH {breach}");
     }
-    println!("{} kills, {} breaches", rounds.len(), breaches.len());
-    Ok(breaches.is_empty())
+    ensure!(breaches.is_empty(), "{} breaches in {} kills", breaches.len(), rounds.len());
+    Ok(())
 }
 
 /// Kills the leader once and waits for complete recovery.

@@ -11,10 +11,10 @@ mod faults;
 mod group;
 mod history;
 mod kills;
-mod lanes;
 mod machines;
 mod permits;
 mod plan;
+mod preload;
 mod probes;
 mod registers;
 mod seeds;
@@ -28,6 +28,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use e2e::{host, hosts};
+use testkit::TestReport;
 
 #[derive(Parser)]
 #[command(name = "test/chaos/run", about = "Lets real servers fail under load, and checks what clients saw")]
@@ -46,18 +47,11 @@ enum Options {
 
 #[derive(clap::Args, Clone)]
 struct HistoryOptions {
-    /// First seed of the random schedules; the same seed gives the same schedule
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    #[command(flatten)]
+    seeds: seeds::Seeds,
     /// Duration of the faults in each history, in seconds
     #[arg(long, default_value_t = 60)]
     duration: u64,
-    /// Number of histories, with consecutive seeds
-    #[arg(long, default_value_t = 1)]
-    count: u64,
-    /// Number of concurrent histories
-    #[arg(long, default_value_t = 1)]
-    lanes: u64,
     /// Folder for the data of invalid histories
     #[arg(long, default_value = "build/chaos-violations")]
     keep: PathBuf,
@@ -87,46 +81,45 @@ fn main() -> ExitCode {
         return hosts::inside::main();
     }
     let options = Options::parse();
-    if let (Options::Histories(options), false) = (&options, lanes::is_one()) {
-        return finish(lanes::run(options));
-    }
-    if let Options::Clusters(clusters::Options { seeds, .. }) | Options::Permits(permits::Options { seeds, .. }) =
-        &options
-        && seeds::own_seed().is_none()
-    {
-        return finish(Ok(seeds::run_all(seeds)));
-    }
-    if !host::is_inside() {
-        return host::enter();
-    }
-    if lanes::is_one() {
-        host::end_with_parent();
-    }
-    finish(hosts::prepare().and_then(|()| {
-        // More threads than cores, because operations on hosts block their thread.
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(8).enable_all().build()?;
-        match options {
-            Options::Histories(options) => runtime.block_on(history::run(&options)),
-            Options::Clusters(options) => {
-                runtime.block_on(seeds::run_one(async |machines, seed| clusters::play(machines, seed, &options).await))
-            }
-            Options::Permits(options) => {
-                runtime.block_on(seeds::run_one(async |machines, seed| permits::play(machines, seed, &options).await))
-            }
-            Options::Timings(options) => runtime.block_on(timings::run(&options)),
-            Options::Kills(options) => runtime.block_on(kills::run(&options)),
+    let is_parent = seeds::own_seed().is_none();
+    testkit::exit_code(match &options {
+        Options::Histories(options) if is_parent => {
+            preload::wrapper().and_then(|binary| seeds::run_all(&options.seeds, &binary))
         }
-    }))
+        Options::Clusters(clusters::Options { seeds, .. }) | Options::Permits(permits::Options { seeds, .. })
+            if is_parent =>
+        {
+            seeds::run_all(seeds, &host::binary())
+        }
+        _ if !host::is_inside() => return host::enter(),
+        _ => run(&options),
+    })
 }
 
-/// The failures have already been printed.
-fn finish(outcome: anyhow::Result<bool>) -> ExitCode {
-    match outcome {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
+/// Runs one test in this process's namespaces.
+fn run(options: &Options) -> anyhow::Result<()> {
+    if seeds::own_seed().is_some() {
+        testkit::end_with_parent();
     }
+    hosts::prepare()?;
+    // More threads than cores, because operations on hosts block their thread.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(8).enable_all().build()?;
+    match options {
+        Options::Histories(options) => runtime.block_on(history::run(options)),
+        Options::Clusters(options) => {
+            runtime.block_on(seeds::run_one(async |machines, seed| clusters::play(machines, seed, options).await))
+        }
+        Options::Permits(options) => {
+            runtime.block_on(seeds::run_one(async |machines, seed| permits::play(machines, seed, options).await))
+        }
+        Options::Timings(options) => reported("timings", || runtime.block_on(timings::run(options))),
+        Options::Kills(options) => reported("kills", || runtime.block_on(kills::run(options))),
+    }
+}
+
+/// Runs a test that has no parent process to report it.
+fn reported(name: &str, test: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let report = TestReport::default();
+    report.run(name, test);
+    report.finish()
 }

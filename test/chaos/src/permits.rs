@@ -49,7 +49,7 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
     ensure!(!schedule.must_move || !gaps.is_empty(), "no pod has moved");
     let shortest =
         gaps.iter().min().map_or(String::new(), |gap| format!(", at least {gap:.1?} after the old one's end"));
-    println!("{} pods got a successor{shortest}", gaps.len());
+    testkit::summarize(&format!("{} pods got a successor{shortest}", gaps.len()));
     Ok(())
 }
 

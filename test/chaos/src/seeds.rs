@@ -1,10 +1,12 @@
 //! Plays each seed with a cluster, a process and a folder of its own.
 
-use std::io::Read as _;
+use std::num::NonZero;
+use std::path::Path;
+use std::time::Instant;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use e2e::{host, hosts};
-use parking_lot::Mutex;
+use testkit::{TestNotes, TestReport};
 
 use crate::machines::Machines;
 
@@ -20,8 +22,8 @@ pub struct Seeds {
     #[arg(long, default_value_t = 1)]
     count: u64,
     /// Number of concurrent clusters
-    #[arg(long, default_value_t = 1)]
-    lanes: u64,
+    #[arg(long, default_value = "1")]
+    lanes: NonZero<usize>,
 }
 
 /// The seed that this process plays, unless it is the one that starts the others.
@@ -29,48 +31,29 @@ pub fn own_seed() -> Option<u64> {
     std::env::var(SEED).ok()?.parse().ok()
 }
 
-/// Plays each seed in a process of its own. Returns whether all passed.
-pub fn run_all(options: &Seeds) -> bool {
-    let (seeds, failed) = (Mutex::new(options.seed..options.seed + options.count), Mutex::new(Vec::new()));
-    std::thread::scope(|scope| {
-        for _ in 0..options.lanes.max(1) {
-            scope.spawn(|| {
-                for seed in std::iter::from_fn(|| seeds.lock().next()) {
-                    match run_apart(seed) {
-                        Ok(summary) => println!("PASS seed {seed}: {summary}"),
-                        Err(error) => {
-                            println!("FAIL seed {seed}: {error:#}");
-                            failed.lock().push(seed);
-                        }
-                    }
-                }
-            });
-        }
+/// Plays each seed in a process of its own, whose servers run `binary`.
+pub fn run_all(options: &Seeds, binary: &Path) -> anyhow::Result<()> {
+    let report = TestReport::default();
+    testkit::run_in_lanes(options.seed..options.seed + options.count, options.lanes, |seed, _| {
+        let started = Instant::now();
+        report.add(&format!("seed {seed}"), started, run_apart(seed, binary));
     });
-    let failed = failed.into_inner();
-    println!("{} clusters passed; failed seeds: {failed:?}", options.count - failed.len() as u64);
-    failed.is_empty()
+    report.finish()
 }
 
-fn run_apart(seed: u64) -> anyhow::Result<String> {
-    let folder = format!("{}-seed-{seed}", std::env::var(host::WORK_DIR).unwrap_or_else(|_| "chaos".to_owned()));
-    let mut child = host::Apart::start(&folder, |command| {
-        command.args(std::env::args_os().skip(1)).env(SEED, seed.to_string());
-    })?;
-    let mut said = String::new();
-    child.out().context("no output")?.read_to_string(&mut said)?;
-    ensure!(child.wait()?.success(), "the logs are in build/{folder}\n{said}");
-    Ok(said.lines().last().unwrap_or_default().to_owned())
+fn run_apart(seed: u64, binary: &Path) -> anyhow::Result<TestNotes> {
+    let directory = format!("{}-seed-{seed}", std::env::var(host::WORK_DIR).unwrap_or_else(|_| "chaos".to_owned()));
+    let mut command = host::child_command(&directory)?;
+    command.args(std::env::args_os().skip(1)).env(SEED, seed.to_string()).env("CORACLE_BINARY", binary);
+    let notes = testkit::run_child(&mut command).with_context(|| format!("the logs are in build/{directory}"))?;
+    // Hundreds of seeds would fill the disk.
+    let _ = std::fs::remove_dir_all(host::repository().join("build").join(directory));
+    Ok(notes)
 }
 
-/// Plays this process's seed. Returns whether it passed.
-pub async fn run_one(play: impl AsyncFnOnce(&mut Machines, u64) -> anyhow::Result<()>) -> anyhow::Result<bool> {
-    host::end_with_parent();
+/// Plays this process's seed on whole machines, and prints their state if it fails.
+pub async fn run_one(play: impl AsyncFnOnce(&mut Machines, u64) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let mut machines = Machines::new()?;
     let outcome = play(&mut machines, own_seed().context("no seed")?).await;
-    if let Err(error) = &outcome {
-        println!("error: {error:#}");
-        hosts::explain(&machines.hosts);
-    }
-    Ok(outcome.is_ok())
+    outcome.inspect_err(|_| hosts::explain(&machines.hosts))
 }

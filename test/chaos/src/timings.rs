@@ -31,7 +31,7 @@ pub struct Options {
     duration: u64,
 }
 
-pub async fn run(options: &Options) -> anyhow::Result<bool> {
+pub async fn run(options: &Options) -> anyhow::Result<()> {
     let group = Group::start(0, 0).await?;
     wait_ready(&group).await?;
     restart_with_delays(&group, options).await?;
@@ -44,8 +44,8 @@ pub async fn run(options: &Options) -> anyhow::Result<bool> {
     until_success(&group, Method::POST, SECRETS, SECRET).await?;
     println!("first write {:.2?} after the leader was killed", killed.elapsed());
     controllers_work(&group, "after").await?;
-    println!("{} timings", if stable { "PASS" } else { "FAIL" });
-    Ok(stable)
+    ensure!(stable, "a write failed or a leader changed before the kill");
+    Ok(())
 }
 
 async fn restart_with_delays(group: &Group, options: &Options) -> anyhow::Result<()> {

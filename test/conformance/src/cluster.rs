@@ -1,7 +1,10 @@
 //! The environment of a test: clients of the running cluster and a separate namespace.
 
+use std::cell::RefCell;
+
 use kube::Client;
 use serde_json::{Value, json};
+use testkit::TestNotes;
 
 use crate::kinds::{Kind, NAMESPACE, OF_EVERYBODY, SERVICE_ACCOUNT};
 use crate::kubectl::Kubectl;
@@ -25,14 +28,20 @@ pub struct Cluster {
     /// The test's namespace. It is also the value of the label `conformance` on the test's objects, and the prefix of
     /// their names outside of namespaces.
     pub unique: String,
+    pub(crate) notes: RefCell<TestNotes>,
 }
 
 impl Cluster {
     /// Creates the namespace of the test `module::function`.
     pub async fn prepare(client: Client, kubectl: Kubectl, test: &str) -> anyhow::Result<Self> {
-        let cluster = Self { client, kubectl, unique: unique(test) };
+        let cluster = Self { client, kubectl, unique: unique(test), notes: RefCell::default() };
         cluster.namespace(&cluster.unique).await?;
         Ok(cluster)
+    }
+
+    /// Reports a part that this cluster cannot run. The test then counts as skipped, unless it fails.
+    pub fn skip(&self, part: &str) {
+        self.notes.borrow_mut().skipped.push(part.to_owned());
     }
 
     /// Creates another namespace that is removed after the test, and waits for the account that pods need.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::Client;
+use testkit::{TestNotes, TestReport, TestSelection};
 
 use crate::kubectl::Kubectl;
 use crate::{Cluster, Test, beyond, tests};
@@ -21,40 +22,33 @@ const ALONE: &[&str] = &[
     "taints::eviction_cancelled",
 ];
 
-/// Runs the tests whose names contain a filter, or all tests, and returns the names of those that failed.
-pub async fn run(client: &Client, kubectl: &Kubectl, filters: &[String]) -> anyhow::Result<Vec<&'static str>> {
-    let all = tests::all().chain(beyond::all());
-    let chosen = all.filter(|t| filters.is_empty() || filters.iter().any(|f| t.name.contains(f.as_str())));
-    let (alone, together): (Vec<Test>, Vec<Test>) = chosen.partition(|t| ALONE.contains(&t.name));
-    anyhow::ensure!(!alone.is_empty() || !together.is_empty(), "no test is named like {filters:?}");
-    let failures = async |tests: Vec<Test>, at_once| {
-        let outcomes = futures::stream::iter(tests).map(|t| reported(client, kubectl, t)).buffer_unordered(at_once);
-        outcomes.filter_map(async |(test, passed)| (!passed).then_some(test)).collect::<Vec<Test>>().await
-    };
-    let mut failed = failures(together, AT_ONCE).await;
-    failed.extend(failures(alone, 1).await);
-    Ok(failed.into_iter().map(|test| test.name).collect())
+/// Returns the tests to run for the arguments of [`TestSelection`].
+pub fn choose(arguments: &[String]) -> anyhow::Result<Option<Vec<Test>>> {
+    TestSelection::parse(arguments)?.choose(tests::all().chain(beyond::all()), |test| test.name)
 }
 
-/// Runs a test and prints the result.
-async fn reported(client: &Client, kubectl: &Kubectl, test: Test) -> (Test, bool) {
-    let begun = Instant::now();
-    let one = AssertUnwindSafe(one(client, kubectl, test)).catch_unwind();
-    let outcome = match tokio::time::timeout(LIMIT, one).await {
-        Ok(Ok(outcome)) => outcome,
-        Ok(Err(_)) => Err(anyhow::anyhow!("panicked")),
-        Err(_) => Err(anyhow::anyhow!("not done within {LIMIT:?}")),
+/// Runs the tests, and fails if one of them does.
+pub async fn run(client: &Client, kubectl: &Kubectl, tests: Vec<Test>) -> anyhow::Result<()> {
+    let report = TestReport::default();
+    let reported = async |test: Test| {
+        let started = Instant::now();
+        let one = AssertUnwindSafe(one(client, kubectl, test)).catch_unwind();
+        let outcome = match tokio::time::timeout(LIMIT, one).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(_)) => Err(anyhow::anyhow!("panicked")),
+            Err(_) => Err(anyhow::anyhow!("not done within {LIMIT:?}")),
+        };
+        report.add(test.name, started, outcome);
     };
-    let seconds = begun.elapsed().as_secs_f64();
-    match &outcome {
-        Ok(()) => println!("PASS {} ({seconds:.1} s)", test.name),
-        Err(error) => println!("FAIL {} ({seconds:.1} s): {error:#}", test.name),
-    }
-    (test, outcome.is_ok())
+    let (alone, together): (Vec<Test>, Vec<Test>) = tests.into_iter().partition(|test| ALONE.contains(&test.name));
+    futures::stream::iter(together).for_each_concurrent(AT_ONCE, &reported).await;
+    futures::stream::iter(alone).for_each(&reported).await;
+    report.finish()
 }
 
-async fn one(client: &Client, kubectl: &Kubectl, test: Test) -> anyhow::Result<()> {
+async fn one(client: &Client, kubectl: &Kubectl, test: Test) -> anyhow::Result<TestNotes> {
     let cluster = Cluster::prepare(client.clone(), kubectl.clone(), test.name).await.context("a namespace")?;
     let outcome = (test.run)(&cluster).await;
-    outcome.and(cluster.clean().await.context("cleaning up"))
+    outcome.and(cluster.clean().await.context("cleaning up"))?;
+    Ok(cluster.notes.into_inner())
 }

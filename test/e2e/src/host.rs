@@ -1,10 +1,10 @@
 //! The machine that a cluster under test sees: its own namespaces and a neighbour to talk to.
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, ExitStatus, Stdio};
+use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, bail};
 use rustix::mount::{mount_bind_recursive, mount_move};
@@ -63,44 +63,11 @@ pub fn enter() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Another instance of this program with its own folder in `build/`. It ends with this process, because it calls
-/// [`end_with_parent`].
-pub struct Apart {
-    child: Child,
-    /// The child runs while this is open.
-    input: Option<ChildStdin>,
-}
-
-impl Apart {
-    /// Starts the child. `configure` can change the command.
-    pub fn start(work_dir: &str, configure: impl FnOnce(&mut Command)) -> anyhow::Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.env(WORK_DIR, work_dir).stdin(Stdio::piped()).stdout(Stdio::piped());
-        configure(&mut command);
-        let mut child = command.spawn().context("a process of its own starts")?;
-        // `wait` would close stdin first.
-        let input = child.stdin.take();
-        Ok(Self { child, input })
-    }
-
-    /// The child's output. Read it, or the child blocks when the pipe is full.
-    pub fn out(&mut self) -> Option<ChildStdout> {
-        self.child.stdout.take()
-    }
-
-    pub fn wait(mut self) -> io::Result<ExitStatus> {
-        let status = self.child.wait();
-        drop(self.input.take());
-        status
-    }
-}
-
-/// Ends this process and its namespaces when the parent has ended: that closes stdin.
-pub fn end_with_parent() {
-    std::thread::spawn(|| {
-        let _ = io::stdin().lock().read_to_end(&mut Vec::new());
-        std::process::exit(1);
-    });
+/// The command for another instance of this binary, with its own directory in `build/`.
+pub fn child_command(work_dir: &str) -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.env(WORK_DIR, work_dir);
+    Ok(command)
 }
 
 /// Sets up the namespaces like a machine: loopback, an uplink, no files of other nodes, and a neighbour outside.

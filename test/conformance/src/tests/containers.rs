@@ -218,6 +218,7 @@ async fn image_volume(cluster: &Cluster) -> anyhow::Result<()> {
     let version = runtime.trim_start_matches("containerd://").trim_start_matches('v');
     let mut numbers = version.split('.').map_while(|part| part.parse::<u32>().ok());
     if runtime.starts_with("containerd") && (numbers.next(), numbers.next()) < (Some(2), Some(1)) {
+        cluster.skip("the mount, which needs containerd 2.1");
         return eventually(async || {
             let events = cluster.of(CORE_EVENT).items("").await?;
             let explains =

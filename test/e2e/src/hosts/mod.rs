@@ -45,6 +45,7 @@ mod sshd;
 mod stateful;
 mod store;
 mod store_faults;
+mod suites;
 mod together;
 mod topologies;
 pub mod traffic;

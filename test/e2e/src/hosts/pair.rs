@@ -49,18 +49,20 @@ fn grown(server: &Host, has_three: bool) -> anyhow::Result<(Option<Trio>, PathBu
 /// Runs the tests of `test/conformance` for the arguments `[--three-servers] [FILTER…]`.
 pub fn conformance(words: &[String]) -> anyhow::Result<()> {
     let (has_three, filters) = trio::chosen(words);
+    let Some(tests) = conformance::run::choose(filters)? else { return Ok(()) };
     let hosts = start(if has_three { "--cluster-init " } else { "" })?;
     let (trio, kubeconfig) = grown(&hosts[0], has_three)?;
     explained(hosts, |_| {
-        let failed = tokio::runtime::Runtime::new()?.block_on(async {
+        let outcome = tokio::runtime::Runtime::new()?.block_on(async {
             let client =
                 if has_three { unpooled_client(&kubeconfig).await } else { conformance_client(&kubeconfig).await };
-            conformance::run::run(&client?, &Kubectl::new(&kubeconfig), filters).await
-        })?;
-        trio.iter().try_for_each(|trio| trio.balancer.check_spread())?;
-        let refused = refusals::check_hosts(CONFORMANCE);
-        ensure!(failed.is_empty(), "{} tests failed: {}; {refused:?}", failed.len(), failed.join(" "));
-        refused
+            conformance::run::run(&client?, &Kubectl::new(&kubeconfig), tests).await
+        });
+        if let Err(refused) = refusals::check_hosts(CONFORMANCE) {
+            return outcome.context(format!("{refused:#}")).and(Err(refused));
+        }
+        outcome?;
+        trio.iter().try_for_each(|trio| trio.balancer.check_spread())
     })
 }
 

@@ -42,7 +42,7 @@ pub fn work_everywhere() -> anyhow::Result<()> {
     let registries = Registries::start()?;
     let other = std::env::var_os(OTHER_CONTAINERD).map(PathBuf::from);
     if other.is_none() {
-        crate::skip(&format!("a second version of containerd; name its directory in {OTHER_CONTAINERD}"));
+        testkit::skip(&format!("a second version of containerd; name its directory in {OTHER_CONTAINERD}"));
     }
     for programs in [None].into_iter().chain(other.as_deref().map(Some)) {
         for snapshotter in ["overlayfs", "native", "btrfs"] {
@@ -66,7 +66,7 @@ fn work_with(
     if snapshotter == "btrfs"
         && let Err(error) = mount_btrfs(&hosts[0])
     {
-        crate::skip(&format!("btrfs: {error:#}"));
+        testkit::skip(&format!("btrfs: {error:#}"));
         return Ok(());
     }
     registries.configure(&hosts[0])?;

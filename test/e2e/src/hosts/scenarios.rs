@@ -1,92 +1,13 @@
-//! Scenarios with several hosts. Each starts with fresh hosts.
+//! What the scenarios with several hosts share. Each starts with fresh hosts.
 
 use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::{
-    Host, addresses, backup, balancers, healing, installing, joining, life, losses, manual, policies, store, together,
-    work,
-};
+use super::Host;
 use crate::kubectl::{Kubectl, eventually};
 
 pub type Scenario = fn() -> anyhow::Result<()>;
-
-/// Every `hack/test` runs these: the main paths of a cluster, and all scenarios that guard data or permissions.
-///
-/// In each list the longest scenarios come first, so that all lanes finish at about the same time.
-pub const CORE: &[(&str, Scenario)] = &[
-    ("network_policies_are_enforced", policies::enforced),
-    ("the_manual_is_followed", manual::followed),
-    ("three_servers_and_two_agents", together::three_servers_two_agents),
-    ("virtual_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server),
-    ("replacing_keys_loses_nothing", super::keys::replaced),
-    ("a_damaged_store_heals", super::store_faults::heal),
-    ("an_agent_that_was_away_heals", healing::an_agent_returns),
-    ("a_server_loses_its_power", losses::a_server),
-    ("bad_joins_are_refused_and_tokens_live_and_end", joining::refusals_and_tokens),
-    ("both_address_families_reach_everything", together::dual_stack),
-    ("secrets_are_erased_on_every_server", super::secrets::erased),
-    ("a_cluster_is_reset", backup::reset),
-    ("a_snapshot_is_restored_anywhere", backup::restored),
-    ("pods_outlive_restarts", life::restarts),
-    ("images_stay_available_and_private", super::images::stay_available),
-    ("a_server_that_is_cut_off_is_reset", backup::reset_apart),
-    ("servers_leave_and_come_back", joining::servers_leave_and_come_back),
-    ("spares_follow_an_agent", super::spares::follow_an_agent),
-    ("three_servers_compare_their_stores", store::compared),
-];
-
-/// `hack/test --long` runs these: huge requests, installation, other networks and topologies, and more outages.
-pub const LONG: &[(&str, Scenario)] = &[
-    ("an_administrators_year", super::year::played),
-    ("roles_stay_when_every_link_is_lossy", super::lossy::roles_stay),
-    ("a_lossy_server_gives_way", super::lossy::a_server_gives_way),
-    ("pulls_work_with_each_snapshotter", super::pulls::work_everywhere),
-    ("no_request_stops_a_server", super::growth::is_contained),
-    ("installed_killed_and_uninstalled", installing::installed_and_removed),
-    ("machines_that_miss_a_rotation_return", super::lockouts::end_with_a_token),
-    ("certificates_follow_a_leaping_clock", super::clocks::leap),
-    ("short_outages_make_no_spares", super::spares::none_from_short_outages),
-    ("spares_follow_a_leader", super::spares::follow_a_leader),
-    ("a_power_cut_is_predicted", super::availability::predicted),
-    ("a_stateful_pod_runs_once", super::stateful::runs_once),
-    ("permits_follow_the_administrator", super::permits::follow_the_administrator),
-    ("work_moves_off_nodes", work::moves),
-    ("virtual_ipv6_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server_ipv6),
-    ("a_node_takes_the_settings_of_k3s", super::settings::take_effect),
-    ("a_thawed_server_blames_nobody", healing::a_server_thaws),
-    ("hosts_do_not_disturb_each_other", apart),
-    ("nodes_keep_serving", super::serving::goes_on),
-    ("nodes_are_load_balancers", balancers::serve),
-    ("a_chosen_address_follows_its_pod", balancers::follow_a_pod),
-    ("servers_without_nodes_reach_pods", joining::servers_without_nodes),
-    ("one_server_and_two_agents", together::one_server_two_agents),
-    ("host_gateway_routes_between_nodes", together::one_server_two_agents_by_host_gateway),
-    ("ipv6_reaches_everything", together::ipv6_only),
-    ("ipv6_is_routed_by_hosts", together::ipv6_only_by_host_gateway),
-    ("an_agent_goes_on_without_servers", losses::every_server),
-    ("a_store_is_shown_limited_and_read", store::shown_limited_and_read),
-    ("an_agent_starts_without_servers", life::an_agent_starts_alone),
-    ("pods_end_in_order_with_the_machine", life::the_machine_goes_down),
-    ("five_servers_lose_two", super::topologies::five),
-    ("a_small_server_gives_a_majority", super::topologies::store_only),
-    ("an_agent_adopts_the_network_of_its_servers", joining::network_is_adopted),
-    (BUSY, super::spares::none_on_a_busy_machine),
-];
-
-/// This one would starve the others, so it runs after them.
-pub const BUSY: &str = "a_busy_machine_makes_no_spares";
-
-/// These need other servers, and run only if they are named: see `test/cluster/fleet`.
-pub const FLEET: &[(&str, Scenario)] = &[
-    ("fleet_comes_from_one_file", super::fleet::applied),
-    ("fleet_overcomes_obstacles", super::fleet::obstacles::overcome),
-    ("fleet_rejoins_after_restores", super::fleet::restores::rejoined),
-    ("fleet_returns_from_a_bucket", super::offsite::restored),
-    ("fleet_is_monitored", super::monitoring::alerts),
-    ("fleet_is_behind_a_balancer", super::topologies::balancers),
-];
 
 const READY: Duration = Duration::from_secs(90);
 
@@ -128,7 +49,7 @@ pub fn explain(hosts: &[Host]) {
 }
 
 /// Two independent clusters of one server each, which share only the switch.
-fn apart() -> anyhow::Result<()> {
+pub fn apart() -> anyhow::Result<()> {
     let hosts = vec![Host::start("one", 1)?, Host::start("two", 2)?];
     explained(hosts, |hosts| {
         for host in hosts.iter_mut() {

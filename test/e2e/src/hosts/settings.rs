@@ -189,7 +189,7 @@ fn crun(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
 
 fn processors(k: &Kubectl) -> anyhow::Result<()> {
     if std::thread::available_parallelism()?.get() < 2 {
-        crate::skip("this machine has one processor");
+        testkit::skip("this machine has one processor");
         return Ok(());
     }
     let allowed = |pod: &str| -> anyhow::Result<u128> {

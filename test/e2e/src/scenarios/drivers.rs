@@ -264,7 +264,7 @@ fn others(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
         k.run("-n drivers delete pod device --timeout=60s")?;
         driver.ended_in(&["NodeUnstageVolume"])?;
     } else {
-        crate::skip("devices, since this machine gives none");
+        testkit::skip("devices, since this machine gives none");
     }
     ready(k, "pod/inline")?;
     ensure!(

@@ -82,7 +82,7 @@ pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
             let megabytes = room.split_whitespace().filter_map(|word| word.parse::<u32>().ok()).next();
             ensure!(megabytes.is_some_and(|size| size > 500), "the file system has not grown: {room}");
         } else {
-            crate::skip("growth, since this machine has no xfs_growfs and may not grow ext4");
+            testkit::skip("growth, since this machine has no xfs_growfs and may not grow ext4");
         }
 
         cluster.terminate()?;

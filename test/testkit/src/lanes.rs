@@ -1,0 +1,69 @@
+//! Runs several tests at once, each in a child process.
+
+use std::num::NonZero;
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Context as _, ensure};
+
+use crate::notes::TestNotes;
+
+/// Calls `run` with each test and the number of a free lane.
+pub fn run_in_lanes<T>(tests: impl Iterator<Item = T> + Send, lanes: NonZero<usize>, run: impl Fn(T, usize) + Sync) {
+    let tests = Mutex::new(tests);
+    let next = || tests.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let run_lane = |lane| std::iter::from_fn(next).for_each(|test| run(test, lane));
+    std::thread::scope(|scope| {
+        for lane in 0..lanes.get() {
+            scope.spawn(move || run_lane(lane));
+        }
+    });
+}
+
+/// Runs a test's process, which should call [`end_with_parent`]. An error contains its output.
+pub fn run_child(command: &mut Command) -> anyhow::Result<TestNotes> {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting the test")?;
+    // The wait would close it, and so end the child.
+    let _stdin = child.stdin.take();
+    let output = child.wait_with_output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(output.status.success(), "{}\n{}", output.status, text.trim_end());
+    Ok(TestNotes::from_output(&text))
+}
+
+/// Ends this process when its parent has ended, which closes standard input.
+pub fn end_with_parent() {
+    std::thread::spawn(|| {
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        std::process::exit(1);
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    #[test]
+    fn the_parent_learns_of_skips_and_failures() {
+        let run = |script| run_child(Command::new("sh").args(["-c", script]));
+        let notes = run("echo other; echo '  SKIPPED: btrfs'; echo 'SUMMARY: 3 pods'").unwrap();
+        assert_eq!(notes.skipped, ["btrfs"]);
+        assert_eq!(notes.summary.unwrap(), "3 pods");
+        assert_eq!(run("echo why; exit 1").unwrap_err().to_string(), "exit status: 1\nwhy");
+    }
+
+    #[test]
+    fn lanes_run_at_once_and_each_test_once() {
+        let both_lanes = Barrier::new(2);
+        let done = Mutex::new(Vec::new());
+        run_in_lanes(0..4, NonZero::new(2).unwrap(), |test, _| {
+            both_lanes.wait();
+            done.lock().unwrap().push(test);
+        });
+        let mut done = done.into_inner().unwrap();
+        done.sort_unstable();
+        assert_eq!(done, [0, 1, 2, 3]);
+    }
+}

@@ -1,0 +1,14 @@
+//! Lists, filters, skips and reports for the suites that need a cluster: scenarios, conformance tests and chaos.
+//!
+//! A suite picks its tests with [`TestSelection`], runs each of them once, and gives the results to a [`TestReport`].
+//! libtest-mimic does not fit: it wants tests that own their data and can move between threads, and ours share a cluster.
+
+mod lanes;
+mod notes;
+mod report;
+mod selection;
+
+pub use lanes::{end_with_parent, run_child, run_in_lanes};
+pub use notes::{TestNotes, skip, summarize};
+pub use report::{TestReport, exit_code};
+pub use selection::TestSelection;
