@@ -9,6 +9,7 @@ use crate::definitions::Definitions;
 use crate::operations::{
     Subject, connect_parameter, list_parameters, name, namespace, path_parameter, pretty, resources_operation,
 };
+use crate::schemas::capital;
 
 /// Options of each connection.
 const CONNECT: &[(&str, &[&str])] = &[
@@ -43,12 +44,6 @@ fn tag(group: &str, version: &str) -> String {
     let mut letters = prefix.chars();
     let first = letters.next().map(|c| c.to_ascii_lowercase()).into_iter();
     format!("{}_{version}", first.chain(letters).collect::<String>())
-}
-
-/// Capitalizes the first letter.
-pub fn capital(word: &str) -> String {
-    let mut letters = word.chars();
-    letters.next().map(|c| c.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
 
 fn root_path(group: &str, version: &str) -> String {

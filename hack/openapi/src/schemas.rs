@@ -6,7 +6,6 @@ use serde_json::{Map, Value, json};
 
 use crate::definitions::Definitions;
 use crate::facts::{Facts, MergeRule};
-use crate::paths::capital;
 use crate::table::{default_json, is_listed, reference};
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
@@ -168,4 +167,10 @@ fn collect(value: &Value, names: &mut Vec<String>) {
         Value::Array(items) => items.iter().for_each(|v| collect(v, names)),
         _ => {}
     }
+}
+
+/// Capitalizes the first letter.
+pub fn capital(word: &str) -> String {
+    let mut letters = word.chars();
+    letters.next().map(|c| c.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }

@@ -7,7 +7,8 @@ use clap::ValueEnum as _;
 
 use e2e::http::Target;
 
-use crate::load::{Row, Size};
+use crate::api_rows::{self, Row};
+use crate::load::Size;
 use crate::report::Report;
 use crate::server::Server;
 use crate::subject::{Processes, Subject};
@@ -45,10 +46,10 @@ async fn rows(options: &ApiOptions, size: Size, peer: Option<&Subject>, report: 
         }
         let server = Server::start(if loops { "loops" } else { "load" }, loops).await?;
         calm(server.pid()).await?;
-        load::all(&subject(&server, options).await?, size, &rows, report).await?;
+        api_rows::all(&subject(&server, options).await?, size, &rows, report).await?;
         drop(server);
         if let Some(peer) = peer {
-            load::all(peer, size, &rows, report).await?;
+            api_rows::all(peer, size, &rows, report).await?;
         }
     }
     if !special.is_empty() {

@@ -6,6 +6,7 @@
 //! `hack/bench` runs them. These are not tests: no figure causes a failure.
 
 mod api;
+mod api_rows;
 mod archive;
 mod build;
 mod churn;
@@ -34,7 +35,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::load::Row;
+use crate::api_rows::Row;
 use crate::report::Report;
 
 #[derive(Parser)]

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -20,10 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::wire::Wire;
-
-/// Time limit for a response.
-pub(crate) const LIMIT: Duration = Duration::from_secs(120);
+use crate::wire::{LIMIT, Wire};
 
 /// A server and the credentials for it.
 #[derive(Clone)]

@@ -4,6 +4,7 @@
 //! completely.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -12,8 +13,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::http::LIMIT;
-
+/// Time limit for a response.
+pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 /// A response with more headers counts as broken.
 const HEADERS: usize = 64;
 /// A larger response counts as broken.
