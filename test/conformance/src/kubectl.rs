@@ -67,6 +67,14 @@ impl Kubectl {
         self.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("kubectl")
     }
 
+    /// Tries until the cluster accepts the write. An attempt that timed out may have taken effect.
+    pub fn create_config_map(&self, limit: Duration, name: &str) -> anyhow::Result<()> {
+        eventually(limit, || match self.run(&format!("--request-timeout=5s create configmap {name}")) {
+            Err(error) if error.to_string().contains("already exists") => Ok(()),
+            outcome => outcome.map(drop),
+        })
+    }
+
     /// Repeats a query until its output satisfies `good`.
     pub fn until(&self, limit: Duration, line: &str, good: impl Fn(&str) -> bool) -> anyhow::Result<String> {
         eventually(limit, || {

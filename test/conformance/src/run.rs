@@ -14,7 +14,7 @@ use crate::{Cluster, Test, beyond, tests};
 /// Number of concurrent tests. Tests mostly wait.
 const AT_ONCE: usize = 12;
 /// Time limit for a test.
-const LIMIT: Duration = Duration::from_secs(240);
+const LIMIT: Duration = Duration::from_secs(600);
 /// Tests that would disturb others, for example by removing all history, run last.
 const ALONE: &[&str] = &[
     "chunking::an_expired_token_continues_inconsistently",

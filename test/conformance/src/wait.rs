@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
-/// Time limit for any condition, such as a cold pod start on a busy machine.
-pub const LIMIT: Duration = Duration::from_secs(90);
+/// Time limit for any condition. It only ends a test that hangs: on a busy machine, a Job's pods can take minutes.
+/// It stays below five minutes, after which a periodic sync would hide a lost event.
+pub const LIMIT: Duration = Duration::from_secs(240);
 /// Interval between attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 

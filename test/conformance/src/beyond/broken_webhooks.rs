@@ -1,9 +1,7 @@
 //! Webhooks that hang, return garbage or are gone: the failure policy applies within the timeout, the error names the
 //! webhook, and other requests continue.
 
-use std::time::{Duration, Instant};
-
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use serde_json::{Value, json};
 
 use crate::Cluster;
@@ -33,7 +31,10 @@ fn webhook(extension: &Extension<'_>, case: &str, steps: &str, policy: &str) -> 
     let mut webhook = extension.webhook(case, steps, json!([rule(CONFIG_MAP, &["CREATE"])]));
     webhook["objectSelector"] = json!({"matchLabels": {"case": case}});
     webhook["failurePolicy"] = json!(policy);
-    webhook["timeoutSeconds"] = json!(2);
+    // A webhook that responds needs its time on a busy machine.
+    if steps == "hang" {
+        webhook["timeoutSeconds"] = json!(2);
+    }
     webhook
 }
 
@@ -63,26 +64,31 @@ async fn failure_policy(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Requests that start after the webhook has got one end before that one.
 async fn others_go_on(cluster: &Cluster) -> anyhow::Result<()> {
     let extension = Extension::start(cluster).await?;
     let mut hanging = webhook(&extension, "hanging", "hang", "Fail");
-    hanging["timeoutSeconds"] = json!(5);
+    hanging["timeoutSeconds"] = json!(30);
     extension.register(VALIDATING_WEBHOOKS, "one", vec![hanging]).await?;
     let maps = cluster.of(CONFIG_MAP);
-    let began = Instant::now();
     let others = async {
-        for i in 0..20 {
+        eventually(async || {
+            let seen = extension.seen().await?;
+            let is_called = seen.as_array().into_iter().flatten().any(|review| review["path"] == "admit/hang");
+            must(is_called, "the webhook MUST be called", &seen)
+        })
+        .await?;
+        for i in 0..3 {
             maps.create(&json!({"metadata": {"name": format!("other-{i}")}})).await?;
         }
-        anyhow::Ok(began.elapsed())
+        Ok(())
     };
     let held = map("hanging");
-    let (refused, took) = tokio::join!(maps.create(&held), others);
-    must_refuse(refused, 500, "a webhook that hangs")?;
-    let (limit, took) = (began.elapsed(), took?);
-    ensure!(took < Duration::from_secs(5), "other requests MUST NOT wait for a webhook, but took {took:?}");
-    ensure!(limit < Duration::from_secs(10), "the webhook's timeout MUST hold, but it took {limit:?}");
-    Ok(())
+    tokio::select! {
+        biased;
+        outcome = maps.create(&held) => bail!("other requests MUST NOT wait for a webhook, which ended with {outcome:?}"),
+        outcome = others => outcome,
+    }
 }
 
 async fn gone(cluster: &Cluster) -> anyhow::Result<()> {

@@ -282,22 +282,29 @@ async fn update_demo_scaled(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn logs(cluster: &Cluster) -> anyhow::Result<()> {
-    let script = "for i in $(seq 1 10); do echo early $i; done; sleep 3; for i in $(seq 1 60); do echo late $i; sleep 0.1; done; sleep 3600";
+    let script = "for i in $(seq 1 10); do echo early $i; done; sleep 3; until [ -e /tmp/stop ]; do echo late; sleep 0.1; done; echo last; sleep 3600";
     let container = json!({"name": "main", "image": BUSYBOX, "command": ["sh", "-c", script]});
     cluster
         .feed("create -f -", &manifest(POD, json!({"metadata": {"name": "one"}, "spec": pod_spec(container)})))
         .await?;
-    eventually(async || contains(&cluster.kubectl("logs one").await?, &["early 10", "late 15"], "logs")).await?;
+    eventually(async || contains(&cluster.kubectl("logs one").await?, &["early 10", "late"], "logs")).await?;
 
-    let recent = cluster.kubectl("logs one --since=1s").await?;
+    // On a busy machine, a second can pass without a line.
+    let recent = eventually(async || {
+        let recent = cluster.kubectl("logs one --since=1s").await?;
+        ensure!(recent.contains("late"), "--since=1s MUST show the last second: {recent:?}");
+        Ok(recent)
+    })
+    .await?;
     let day = cluster.kubectl("logs one --since=24h").await?;
-    ensure!(!recent.contains("early") && recent.contains("late"), "--since=1s MUST show the last second: {recent:?}");
+    ensure!(!recent.contains("early"), "--since=1s MUST NOT show older lines: {recent:?}");
     ensure!(day.contains("early 1\n"), "--since=24h MUST show everything: {day:?}");
     ensure!(recent.lines().count() < day.lines().count(), "a second MUST show less than a day");
     // The log must not change between the search for its end and the reading.
-    eventually(async || contains(&cluster.kubectl("logs one").await?, &["late 60"], "logs")).await?;
+    cluster.kubectl("exec one -- touch /tmp/stop").await?;
+    eventually(async || contains(&cluster.kubectl("logs one").await?, &["last"], "logs")).await?;
     let one = cluster.kubectl("logs one --tail=1").await?;
-    ensure!(one.lines().count() == 1 && one.contains("late"), "--tail=1 MUST show the last line: {one:?}");
+    ensure!(one == "last\n", "--tail=1 MUST show the last line: {one:?}");
     let byte = cluster.kubectl("logs one --limit-bytes=1").await?;
     ensure!(byte.len() == 1, "--limit-bytes=1 MUST show one byte: {byte:?}");
     let stamped = cluster.kubectl("logs one --tail=1 --timestamps").await?;

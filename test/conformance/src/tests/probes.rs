@@ -22,7 +22,8 @@ const QUIET: Duration = Duration::from_secs(5);
 
 /// A web server with a probe every second, which fails at once. The server needs a moment to start.
 fn web(kind: &str, probe: Value) -> Value {
-    let probe = with(json!({"initialDelaySeconds": 1, "periodSeconds": 1, "failureThreshold": 1}), probe);
+    let probe =
+        with(json!({"initialDelaySeconds": 1, "periodSeconds": 1, "timeoutSeconds": 10, "failureThreshold": 1}), probe);
     with(json!({"name": "main", "image": WEB}), json!({kind: probe}))
 }
 
@@ -30,11 +31,12 @@ async fn begin(cluster: &Cluster, container: Value) -> anyhow::Result<()> {
     create(cluster, container, json!({"restartPolicy": "Always"})).await.map(drop)
 }
 
-/// The container runs on.
+/// The container runs on. A startup probe holds the other one back until the server listens.
 async fn lives(cluster: &Cluster, container: Value) -> anyhow::Result<()> {
     let mut watch = cluster.of(POD).watch_from_now("").await?;
-    begin(cluster, container).await?;
-    watch.expect("MODIFIED", "the container runs", |pod| status(pod)["state"]["running"].is_object()).await?;
+    let startup = json!({"startupProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1, "failureThreshold": 90}});
+    begin(cluster, with(container, startup)).await?;
+    watch.expect("MODIFIED", "the container has started", |pod| status(pod)["started"] == true).await?;
     watch.expect_none(QUIET, |event| status(&event.object)["restartCount"] != 0).await
 }
 
@@ -77,7 +79,7 @@ async fn bad_command(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// A server that is healthy for three seconds.
 fn sick() -> Value {
-    let script = "/web & sleep 3; /web get http://127.0.0.1:8080/set/live/false; wait";
+    let script = "/web & sleep 3; until /web get http://127.0.0.1:8080/set/live/false; do sleep 1; done; wait";
     let container =
         web("livenessProbe", json!({"httpGet": {"path": "/healthz", "port": 8080}, "initialDelaySeconds": 1}));
     with(container, json!({"command": ["sh", "-c", script]}))

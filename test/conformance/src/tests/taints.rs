@@ -49,8 +49,8 @@ async fn eviction_after_the_tolerated_time(cluster: &Cluster) -> anyhow::Result<
     begin(cluster, "first", 2).await?;
     begin(cluster, "second", 6).await?;
     let mut watch = cluster.of(POD).watch_from_now("").await?;
+    let begun = Instant::now();
     with_taint(cluster, async || {
-        let begun = Instant::now();
         let first = watch.expect("DELETED", "first", |_| true).await?;
         must(first.name() == "first", "the shorter toleration MUST end first", &json!(first.name()))?;
         watch.expect("DELETED", "second", |_| true).await?;

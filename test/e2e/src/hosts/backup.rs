@@ -203,7 +203,7 @@ pub fn reset() -> anyhow::Result<()> {
         step("it goes on alone", || {
             let again = hosts[2].launched().to_owned();
             hosts[2].launch(&again)?;
-            eventually(LIMIT, || k.run("create configmap alone"))?;
+            k.create_config_map(LIMIT, "alone")?;
             k.run("get configmap acknowledged")?;
             wait_members(&hosts[2], 1)
         })?;

@@ -12,7 +12,7 @@ use crate::kubectl::{Kubectl, eventually};
 const LIMIT: Duration = Duration::from_secs(60);
 /// Time for the remaining servers to accept writes and run their controllers again. It is generous, because all hosts
 /// and the load share one machine and the build is not optimized.
-const WRITES_LIMIT: Duration = Duration::from_secs(5);
+const WRITES_LIMIT: Duration = Duration::from_secs(15);
 const LOOPS_LIMIT: Duration = Duration::from_secs(20);
 
 /// The first of three servers leads the store and the controllers. It loses power and comes back.
@@ -98,7 +98,7 @@ pub fn every_server() -> anyhow::Result<()> {
 }
 
 fn writes_go_on(k: &Kubectl) -> anyhow::Result<()> {
-    eventually(WRITES_LIMIT, || k.run("--request-timeout=2s create configmap after")).map(drop)
+    k.create_config_map(WRITES_LIMIT, "after")
 }
 
 /// A new Deployment gets its pods, so the controllers and the scheduler work on another server.

@@ -171,7 +171,7 @@ fn stopped(server: &mut Host, latest: &str) -> anyhow::Result<()> {
     server.terminate()?;
     is_archived(server, "before-the-stop")?;
     server.relaunch()?;
-    eventually(LIMIT, || k.run("create configmap after-the-stop"))?;
+    k.create_config_map(LIMIT, "after-the-stop")?;
     eventually(LIMIT, || is_archived(server, "after-the-stop"))?;
     ensure!(k.run("get --raw /metrics")?.contains("coracle_log_archive_gaps_total 0"), "the archive has a gap");
     Ok(())

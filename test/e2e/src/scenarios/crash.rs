@@ -14,14 +14,18 @@ use crate::cluster::Cluster;
 use crate::kube_clients::kube_client;
 use crate::kubectl::eventually;
 
+/// Variable with another number of kills than [`ROUNDS`].
+const KILLS: &str = "CORACLE_KILLS";
 const ROUNDS: usize = 20;
+/// The least number of acknowledged creates for each planned kill.
+const CREATES_MIN: usize = 20;
 const CREATES: usize = 1000;
 const AT_ONCE: usize = CREATES;
 
 /// Name and resourceVersion of every acknowledged create.
 type Acknowledged = Arc<Mutex<BTreeMap<String, u64>>>;
 
-pub fn twenty_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
+pub fn repeated_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "crash", |cluster| {
         let k = cluster.kubectl.clone();
         k.run("-n crash run steady --image=coracle.invalid/busybox:test --command -- sleep 36000")?;
@@ -31,10 +35,12 @@ pub fn twenty_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let acknowledged = Acknowledged::default();
         let mut newest = 0;
-        for round in 0..ROUNDS {
+        let rounds = std::env::var(KILLS).map_or(Ok(ROUNDS), |kills| kills.parse()).context(KILLS)?;
+        let count = || acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len();
+        // A slow machine needs more rounds to prove as much. Each adds at least one create.
+        for round in (0..).take_while(|round| *round < rounds || count() <= rounds * CREATES_MIN) {
             // Varies between early and late in the load, to hit different moments.
-            let moment = Duration::from_millis(20 + (round as u64 * 97) % 1500);
-            let count = || acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len();
+            let moment = Duration::from_millis(20 + (round as u64 * 397) % 1500);
             let earlier = count();
             let load = runtime.spawn(create_many(cluster.kubeconfig.clone(), round, acknowledged.clone()));
             // On a busy machine, the first answer may come later than any of the moments.
@@ -49,9 +55,7 @@ pub fn twenty_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
                 .context(format!("round {round}"))?;
         }
         cluster.wait_ready()?;
-        let count = acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len();
-        println!("     {count} acknowledged creates over {ROUNDS} kills, all there; newest revision {newest}");
-        ensure!(count > ROUNDS * 20, "too few creates were acknowledged to prove anything: {count}");
+        println!("     {} acknowledged creates, all there; newest revision {newest}", count());
         k.until(Duration::from_secs(30), identity, |now| now == before)?;
         Ok(())
     })

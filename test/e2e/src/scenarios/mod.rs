@@ -71,7 +71,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("an_operator_in_python_looks_after_its_objects", operators::in_python),
     ("mistakes_get_one_clear_line", wrong::all),
     ("loops_run_as_their_own_processes", processes::loops),
-    ("kill_loses_nothing_acknowledged", crash::twenty_kills),
+    ("kill_loses_nothing_acknowledged", crash::repeated_kills),
 ];
 
 /// The scenarios that `--three-servers` runs. The others are about the node, or about the process of a single server.
