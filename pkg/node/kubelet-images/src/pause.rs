@@ -169,41 +169,59 @@ fn layer() -> std::io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader};
     use std::os::unix::fs::PermissionsExt as _;
-    use std::process::Command;
+    use std::process::{Command, Stdio};
     use std::time::{Duration, Instant};
+
+    use rustix::process::{Pid, Signal, kill_process};
 
     use super::*;
 
-    #[test]
-    fn it_waits_and_ends_on_sigterm() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("pause");
-        std::fs::write(&path, program()).expect("written");
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("executable");
-        let mut child = Command::new(&path).spawn().expect("started");
-        let pid = rustix::process::Pid::from_child(&child);
-        rustix::process::kill_process(pid, rustix::process::Signal::CHILD).expect("signalled");
-        assert!(child.try_wait().expect("asked").is_none(), "it does not end by itself");
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("signalled");
-        let deadline = Instant::now() + Duration::from_secs(5);
-        let status = loop {
-            if let Some(status) = child.try_wait().expect("asked") {
-                break status;
-            }
-            assert!(Instant::now() < deadline, "it did not end");
+    fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !holds() {
+            assert!(Instant::now() < deadline, "not seen: {what}");
             std::thread::yield_now();
-        };
-        // Either our exit(0), or the signal itself if it arrived before signals were blocked.
-        assert!(status.success() || !status.success() && status.code().is_none(), "{status:?}");
+        }
     }
 
     #[test]
-    fn the_image_never_changes_under_one_tag() {
-        let image = image().expect("an image");
-        if cfg!(target_arch = "x86_64") {
-            assert_eq!(image.layer.digest, digest(&layer().expect("a layer")));
+    fn it_reaps_children_and_exits_with_zero() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pause");
+        std::fs::write(&path, program()).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let stat = |pid: Pid| std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
+        for signal in [Signal::TERM, Signal::INT] {
+            // It inherits the shell's child.
+            let script = "sleep 300 & echo $!; exec \"$0\"";
+            let mut pause = Command::new("sh").args(["-c", script]).arg(&path).stdout(Stdio::piped()).spawn().unwrap();
+            let pid = Pid::from_child(&pause);
+            let line = BufReader::new(pause.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+            let child = Pid::from_raw(line.parse().unwrap()).unwrap();
+            let waits = || stat(pid).unwrap().contains("(pause) S");
+            wait_until("it waits for signals", waits);
+            kill_process(child, Signal::KILL).unwrap();
+            wait_until("it reaps the child", || stat(child).is_err());
+            wait_until("it waits again", waits);
+            kill_process(pid, signal).unwrap();
+            assert_eq!(pause.wait().unwrap().code(), Some(0));
         }
-        assert!(image.manifest.data.len() < 1000);
+    }
+
+    #[test]
+    fn the_binary_never_changes_under_one_tag() {
+        let amd64 = "sha256:8e8751e06443fb10f574264855c32f439240243581f1bf42709812af79c3e0b0";
+        let arm64 = "sha256:70301a82750935d96e50d1a768af58ffc49b5c36271c18b6570b7390d23df766";
+        assert_eq!(IMAGE, "coracle.invalid/pause:1");
+        assert_eq!(digest(&elf(62, &X86_64)), amd64);
+        assert_eq!(digest(&elf(183, AARCH64.map(u32::to_le_bytes).as_flattened())), arm64);
+
+        let layer = image().unwrap().layer.data;
+        let mut archive = tar::Archive::new(layer.as_slice());
+        let mut packed = Vec::new();
+        std::io::copy(&mut archive.entries().unwrap().next().unwrap().unwrap(), &mut packed).unwrap();
+        assert_eq!(digest(&packed), if cfg!(target_arch = "aarch64") { arm64 } else { amd64 });
     }
 }

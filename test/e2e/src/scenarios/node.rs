@@ -50,6 +50,7 @@ spec:
             ensure!(told.matches("owner=0\n").count() == 2, "its files are not its own: {told}");
             return Ok(());
         }
+        testkit::skip("user namespaces, which this runtime lacks");
         let refusal = "can't set `spec.hostUsers: false`, runtime does not support user namespaces";
         k.until(LIMIT, "-n users get events --field-selector reason=FailedCreatePodSandBox", |e| e.contains(refusal))?;
         let state = k.run("-n users get pod own -o 'jsonpath={.status.phase} {.status.podIP}'")?;

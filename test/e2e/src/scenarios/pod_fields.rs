@@ -18,6 +18,8 @@ pub fn take_effect(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.until(LIMIT, &get("restarts", "{.status.phase}"), |phase| phase == "Succeeded")?;
         let restarts = k.run(&get("restarts", "{..restartCount}"))?;
         ensure!(restarts == "1 1 1", "the containers were restarted {restarts} times");
+        // It ends when the sandbox's first process has reaped its orphan.
+        k.until(LIMIT, &get("orphan", "{.status.phase}"), |phase| phase == "Succeeded")?;
         k.run("-n fields wait --for=condition=Ready pod/probes --timeout=60s")?;
         // Readiness probes go on while the pod stops.
         k.run("-n fields delete pod probes --wait=false")?;

@@ -45,3 +45,23 @@ spec:
     image: coracle.invalid/busybox:test
     command: [sh, -c, "touch '/a b'; exec httpd -f -h /"]
     readinessProbe: {httpGet: {port: 80, path: /a b}, periodSeconds: 1, timeoutSeconds: 10}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: orphan, namespace: fields}
+spec:
+  restartPolicy: Never
+  shareProcessNamespace: true
+  containers:
+  - name: main
+    image: coracle.invalid/busybox:test
+    command:
+    - sh
+    - -ec
+    - |
+      grep -x pause /proc/1/comm
+      sh -c 'sleep 999 & echo $! >/tmp/orphan'
+      read orphan </tmp/orphan
+      grep -x 'PPid:.1' /proc/$orphan/status
+      kill -KILL $orphan
+      while test -e /proc/$orphan; do sleep 0.1; done

@@ -61,6 +61,7 @@ fn logs(k: &Kubectl) -> anyhow::Result<()> {
     child.wait()?;
     ensure!(followed.len() == 12, "logs -f ended early: {followed:?}");
     let numbers: Vec<u64> = followed.iter().filter_map(|l| l.strip_prefix("line ")?.parse().ok()).collect();
+    ensure!(numbers.len() == followed.len(), "lines are damaged: {followed:?}");
     ensure!(numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]), "lines are missing: {numbers:?}");
     Ok(())
 }

@@ -161,6 +161,7 @@ pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
         let mut numbers = version.trim_start_matches('v').split('.').map_while(|part| part.parse::<u32>().ok());
         let numbers = (numbers.next(), numbers.next());
         if numbers < (Some(2), Some(1)) {
+            testkit::skip("the mount, which needs containerd 2.1");
             let waiting = "-n images get pod whole -o 'jsonpath={.status.containerStatuses[0].state.waiting.reason}: {.status.containerStatuses[0].state.waiting.message}'";
             let why = format!(
                 "CreateContainerConfigError: volumes of the type image need containerd 2.1 or later, and this node has {version}"
@@ -175,6 +176,7 @@ pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
         let part = pod("images", "part", image, "true").replace("mountPath: /data", "mountPath: /data, subPath: bin");
         k.apply(&part)?;
         if numbers < (Some(2), Some(2)) {
+            testkit::skip("the subPath, which needs containerd 2.2");
             let why = "Error: volumes of the type image with a subPath need containerd 2.2 or later";
             warned(k, "images", "part", &format!("{why}, and this node has {version}"))?;
         } else {
