@@ -1,4 +1,5 @@
 # Shared by the scripts in hack/. Source it; it changes to the root of the repository.
+# shellcheck shell=bash
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}

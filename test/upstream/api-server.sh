@@ -1,4 +1,5 @@
 # Runs upstream's kube-apiserver and etcd on loopback. Source it after lab.sh.
+# shellcheck shell=bash
 port=${PORT:-16443}
 folder=$(mktemp -d)
 cleanup() {
@@ -36,7 +37,7 @@ start_upstream() {
     install_missing
     need_conda kube-apiserver kubernetes-server etcd
     etcd=http://127.0.0.1:$((port + 1)) peer=http://127.0.0.1:$((port + 2))
-    start etcd "$programs/bin/etcd" --data-dir "$folder/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" \
+    start etcd "${programs:?}/bin/etcd" --data-dir "$folder/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" \
         --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer"
     openssl genrsa -out "$folder/accounts.key" 2048 2>/dev/null
     token=$(openssl rand -hex 16)

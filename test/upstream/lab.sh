@@ -1,4 +1,5 @@
 # Shared by the judges. Source it after hack/lib/common.sh.
+# shellcheck shell=bash
 case ${1:-} in
     --help | -h) usage; exit 0 ;;
 esac

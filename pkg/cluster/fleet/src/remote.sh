@@ -1,5 +1,6 @@
 # The functions that `coracle cluster` calls on a machine, as root. The script and the arguments arrive on standard input,
 # and only built-in commands get the secret ones, so no list of processes shows them.
+# shellcheck shell=dash
 set -eu
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 export LC_ALL=C
