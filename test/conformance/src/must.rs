@@ -32,7 +32,7 @@ pub fn covers(answer: &Value, expected: &Value) -> bool {
 }
 
 /// Returns the first path at which `answer` differs from `expected`.
-fn difference(answer: &Value, expected: &Value, path: &str) -> Option<String> {
+pub fn difference(answer: &Value, expected: &Value, path: &str) -> Option<String> {
     match (answer, expected) {
         (Value::Object(answer), Value::Object(expected)) => expected.iter().find_map(|(key, value)| {
             difference(answer.get(key).unwrap_or(&Value::Null), value, &format!("{path}.{key}"))
@@ -89,31 +89,4 @@ fn shown(answer: &Value) -> String {
         text.push('…');
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn an_answer_covers_what_is_expected_of_it() {
-        let answer = json!({
-            "spec": {"replicas": 2, "ports": [{"port": 80, "protocol": "TCP"}]},
-            "conditions": [{"type": "Other"}, {"type": "Ready", "status": "True"}],
-        });
-        for (expected, path) in [
-            (json!({"spec": {"replicas": 2}}), None),
-            (json!({"spec": {"ports": [{"port": 80}]}}), None),
-            (json!({"spec": {"replicas": 3}}), Some(".spec.replicas")),
-            (json!({"spec": {"ports": []}}), Some(".spec.ports")),
-            (json!({"spec": {"ports": [{"port": 81}]}}), Some(".spec.ports[0].port")),
-            (json!({"status": {"replicas": 2}}), Some(".status")),
-            (json!({"conditions": [{"type": "Ready"}]}), None),
-            (json!({"conditions": [{"type": "Ready", "status": "False"}]}), Some(".conditions[0]")),
-        ] {
-            assert_eq!(difference(&answer, &expected, "").as_deref(), path, "{expected}");
-        }
-    }
 }
