@@ -1,4 +1,4 @@
-# Builds the files of a release for a tag such as v0.2.0, and attaches them to a draft.
+# Builds the files of a release for a tag such as v0.2.0, and attaches them to a draft if all tests pass.
 name: release
 
 on:
@@ -9,6 +9,12 @@ permissions:
   contents: read
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yaml
+
+  nightly:
+    uses: ./.github/workflows/nightly.yaml
+
   build:
     runs-on: ubuntu-24.04
     container:
@@ -33,7 +39,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: build
+    needs: [ci, nightly, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

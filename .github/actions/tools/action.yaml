@@ -1,0 +1,12 @@
+name: tools
+description: Installs Rust and micromamba. The scripts install all other tools themselves.
+runs:
+  using: composite
+  steps:
+    - run: |
+        rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt
+        rustup default 1.95
+      shell: bash
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
