@@ -1,11 +1,18 @@
 //! Clients of kube-rs for scenarios, conformance tests and benchmarks.
 
 use std::path::Path;
+use std::time::Duration;
 
 use hyper::header::{CONNECTION, HeaderValue};
-use kube::client::ClientBuilder;
+use hyper_util::rt::TokioExecutor;
+use kube::client::{ClientBuilder, ConfigExt as _};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use tower::util::MapRequestLayer;
+use tower::{BoxError, ServiceBuilder};
+
+/// The server closes an idle HTTP/1 connection after 32 seconds, and a request sent in that moment is lost. kube's own
+/// pool keeps connections for 90 seconds.
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates a kube-rs client as its documentation describes.
 pub async fn kube_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
@@ -22,7 +29,12 @@ pub async fn kube_config(kubeconfig: &Path) -> anyhow::Result<kube::Config> {
 
 /// A client that returns refusals to the conformance tests instead of retrying.
 pub async fn conformance_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
-    Ok(kube::Client::try_from(without_retries(kubeconfig).await?)?)
+    let config = kube_config(kubeconfig).await?;
+    let pool = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
+        .pool_idle_timeout(POOL_IDLE_TIMEOUT)
+        .build(config.rustls_https_connector()?);
+    let layers = ServiceBuilder::new().layer(config.base_uri_layer()).option_layer(config.auth_layer()?);
+    Ok(kube::Client::new(layers.map_err(BoxError::from).service(pool), config.default_namespace))
 }
 
 /// The same with a new connection for each request, so that a balancer sends each to another server.
@@ -32,11 +44,7 @@ pub async fn unpooled_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> 
         request.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
         request
     });
-    Ok(ClientBuilder::try_from(without_retries(kubeconfig).await?)?.with_layer(&close).build())
-}
-
-async fn without_retries(kubeconfig: &Path) -> anyhow::Result<kube::Config> {
     let mut config = kube_config(kubeconfig).await?;
     config.default_retry = false;
-    Ok(config)
+    Ok(ClientBuilder::try_from(config)?.with_layer(&close).build())
 }
