@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 /// Crates that still have circles, with the number of modules in them. These numbers may only shrink; new crates have
 /// none.
 const ALLOWED: &[(&str, usize, &str)] = &[
-    ("hack/openapi", 3, "operations refer to schemas, which are collected from paths"),
     ("pkg/base/apimachinery", 2, "field owners follow patches, and apply patches need the owners"),
     ("pkg/base/cel", 9, "values compare and print themselves with functions of the library"),
     ("pkg/network/cni", 3, "host ports are part of the plugin that also cleans them up"),
@@ -16,9 +15,6 @@ const ALLOWED: &[(&str, usize, &str)] = &[
     ("pkg/store/mvcc", 2, "the change feed reads the store that feeds it"),
     ("pkg/control/scheduler", 8, "the cluster's state and its types are built from each other"),
     ("pkg/store/storage", 3, "lists and updates are methods of the storage"),
-    ("test/bench", 4, "loads are defined in the modules that use their common part"),
-    ("test/chaos", 2, "a group of servers checks its own views"),
-    ("test/e2e", 2, "HTTP and its wire format share types"),
 ];
 
 /// The top-level modules that each top-level module imports.
