@@ -10,6 +10,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use http::header::CONTENT_LENGTH;
 use http::{Request, Uri};
+use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use tower::ServiceExt as _;
 
@@ -40,15 +41,17 @@ pub async fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
     get_from(&ROUTER, context, target.parse().map_err(ApiError::internal)?).await
 }
 
-/// Calls a router with GET, also for HEAD: the connection removes that body.
-///
-/// Handlers get the server as an extension. They fail with an `Extension<ApiError>`, which the pipeline then audits and
-/// encodes like any other error.
+/// Calls a router with GET, also for HEAD: the connection removes that body. Handlers get the server as an extension.
 pub async fn get_from(router: &Router, context: &Context<'_>, uri: Uri) -> ApiResult<Response> {
     let mut request = Request::new(Body::empty());
     *request.uri_mut() = uri;
     *request.headers_mut() = context.headers().clone();
     request.extensions_mut().insert(context.server.clone());
+    call(router, request).await
+}
+
+/// Handlers fail with an `Extension<ApiError>`, which the pipeline then audits and encodes like any other error.
+pub async fn call(router: &Router, request: Request<Body>) -> ApiResult<Response> {
     let Ok(response) = router.clone().oneshot(request).await;
     let (mut parts, body) = response.into_parts();
     if let Some(error) = parts.extensions.remove::<ApiError>() {
@@ -56,6 +59,9 @@ pub async fn get_from(router: &Router, context: &Context<'_>, uri: Uri) -> ApiRe
     }
     // Compression comes later. It needs the complete body, and changes its length.
     parts.headers.remove(CONTENT_LENGTH);
-    let body = body.collect().await.map_err(ApiError::internal)?.to_bytes();
-    Ok(Response::from_parts(parts, ResponseBody::full(body)))
+    let body = match body.size_hint().exact() {
+        Some(_) => ResponseBody::full(body.collect().await.map_err(ApiError::internal)?.to_bytes()),
+        None => ResponseBody::foreign(body),
+    };
+    Ok(Response::from_parts(parts, body))
 }
