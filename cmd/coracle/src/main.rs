@@ -1,28 +1,20 @@
-//! The `coracle` binary: it reads flags, connects the components, runs them and stops them. It has no rules of its own.
+//! The `coracle` binary: it parses the command line, starts the command and stops the runtime.
 //!
-//! Start reading at [`server`]. [`flags`] has every flag, [`commands`] every command except `server` and `agent`.
+//! Start reading at [`server`]. [`config`] has every flag, [`cli`] every command except `server` and `agent`.
 
-#[macro_use]
-mod output;
-
-mod agent;
-mod commands;
-mod flags;
-mod server;
-mod system;
-
+use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
-
-use crate::agent::permits;
-use crate::commands::availability::{self, Unavailable};
-use crate::commands::{
-    check_config, cluster, image, installed_programs, keys, loops, reset, settings, snapshot, status, store, token,
+use agent::permits;
+use clap::{CommandFactory as _, FromArgMatches as _};
+use cli::availability::{self, Unavailable};
+use cli::{
+    check_config, cluster, image, installed_programs, keys, loops, output, reset, settings, snapshot, status, store,
+    token,
 };
-use crate::flags::config_file::Expanded;
-use crate::flags::joining::ServerAction;
-use crate::flags::{Cli, Command, ServerOptions, config_file};
+use config::config_file::Expanded;
+use config::joining::ServerAction;
+use config::{Cli, Command, ServerOptions, config_file};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -34,11 +26,11 @@ fn main() -> ExitCode {
     match run().and_then(|()| output::check()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<Unavailable>() => {
-            eprintln!("{error}");
+            output::to_stderr(format_args!("{error}\n"));
             ExitCode::from(Unavailable::EXIT_CODE)
         }
         Err(error) => {
-            eprintln!("error: {error:#}");
+            output::to_stderr(format_args!("error: {error:#}\n"));
             // As for a wrong flag.
             let is_usage = error.downcast_ref::<config_file::Problems>().is_some_and(|problems| problems.is_usage);
             if is_usage { ExitCode::from(2) } else { ExitCode::FAILURE }
@@ -49,7 +41,7 @@ fn main() -> ExitCode {
 fn run() -> anyhow::Result<()> {
     let Expanded { arguments, notes } = config_file::expand(std::env::args_os().collect())?;
     let log_notes = || notes.iter().for_each(|note| tracing::info!("{note}"));
-    match Cli::parse_from(arguments).command {
+    match parse(arguments).command {
         Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name }), .. }) => {
             on_runtime("warn", async move { status::remove(&admin, &name).await })
         }
@@ -85,21 +77,30 @@ fn run() -> anyhow::Result<()> {
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "coracle", &mut script);
-            print!("{}", String::from_utf8(script)?);
+            output::to_stdout(format_args!("{}", String::from_utf8(script)?));
             Ok(())
         }
         Command::Flags { k3s } => {
-            print!("{}", if k3s { flags::k3s::manual::page() } else { flags::manual::page() });
+            output::to_stdout(format_args!(
+                "{}",
+                if k3s { config::k3s::manual::page() } else { config::manual::page() }
+            ));
             Ok(())
         }
     }
 }
 
+/// Exits for `--help` and for wrong flags. Only this crate knows the commit, so a new commit rebuilds no other.
+fn parse(arguments: Vec<OsString>) -> Cli {
+    let mut matches = Cli::command().version(env!("CORACLE_VERSION")).get_matches_from(arguments);
+    Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut Cli::command()).exit())
+}
+
 /// Starts logging and the async runtime, and runs `main` on it.
 fn on_runtime(log_level: &str, main: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    component_base::logging::init(log_level)?;
-    system::open_files::raise_limit();
-    system::host_names::use_no_modules();
+    component_base::logging::init(&config::log_filter::expand(log_level))?;
+    host::open_files::raise_limit();
+    host::host_names::use_no_modules();
     // All TLS libraries in the process use one provider. This is the first call, so it succeeds.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("coracle").build()?;

@@ -58,8 +58,12 @@ const LAYERS: &[(u8, &[&str])] = &[
         ],
     ),
     (5, &["apiserver"]),
-    (6, &["availability"]),
-    (7, &["coracle"]),
+    (6, &["availability", "host"]),
+    (7, &["config"]),
+    (8, &["agent"]),
+    (9, &["server"]),
+    (10, &["cli"]),
+    (11, &["coracle"]),
 ];
 
 /// Other crates of layer 0 may use its basic machinery.

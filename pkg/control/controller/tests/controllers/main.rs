@@ -26,5 +26,5 @@ mod volumes;
 mod volumes_at_random;
 mod workloads;
 // The program's own rules, as used by admission.
-#[path = "../../../../../cmd/coracle/src/server/quota_usage.rs"]
+#[path = "../../../../app/server/src/quota_usage.rs"]
 mod usage;

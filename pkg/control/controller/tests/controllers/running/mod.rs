@@ -5,7 +5,7 @@ pub mod nodes;
 #[path = "../../../../../api/apiserver/tests/api/support.rs"]
 pub mod support;
 // The program's own signing.
-#[path = "../../../../../../cmd/coracle/src/server/token_signer.rs"]
+#[path = "../../../../../app/server/src/token_signer.rs"]
 mod token_signer;
 
 use std::sync::Arc;

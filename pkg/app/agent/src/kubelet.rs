@@ -1,0 +1,142 @@
+//! The kubelet's configuration.
+
+use std::error::Error;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail};
+use client::{Client, Informers, Scope};
+use component_base::Shutdown;
+use component_base::task::supervise_to_end;
+use config::NodeOptions;
+use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::{NodeAddress, Pod};
+use kubelet::config::{Cloud, Runtime};
+use kubelet::containerd::runtimes::LABEL_PREFIX;
+use kubelet::pod_network::PodNetwork;
+use kubelet_images::peers::Peers;
+
+use crate::labels::{parse_label, parse_taint};
+use crate::node::{KubeletTls, LocalNode};
+
+/// The settings that the flags alone decide. Fails with all that cannot work on this machine.
+pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::Config> {
+    let (options, agent) = (&node.options, node.data_dir.join("agent"));
+    let mut config = kubelet::Config::new(&node.name, agent.join("kubelet"), runtime);
+    config.other_addresses = other_addresses(options);
+    config.cloud = Cloud {
+        is_external: options.cloud_provider.is_some(),
+        has_chosen_addresses: options.node_ip.is_some(),
+        provider_id: options.provider_id.clone(),
+    };
+    config.images_dir = Some(agent.join("images"));
+    config.static_pods_dir = options.pod_manifest_path.clone();
+    config.node_labels = options.node_label.iter().map(|text| parse_label(text)).collect::<anyhow::Result<_>>()?;
+    if let Runtime::Private(private) = &config.runtime {
+        let labels =
+            private.runtimes.iter().map(|handler| (format!("{LABEL_PREFIX}{}", handler.name), "true".to_owned()));
+        config.node_labels.extend(labels);
+    }
+    config.node_taints = options.node_taint.iter().map(|text| parse_taint(text)).collect::<anyhow::Result<_>>()?;
+    let (grace, switch) = (options.shutdown_grace().map_err(anyhow::Error::msg)?, kubelet::shutdown::Switch::default());
+    config.node_shutdown = grace.map(|grace| kubelet::shutdown::Settings { grace, switch, logind: true });
+    if let Some(file) = &options.resolv_conf {
+        config.resolv_conf =
+            kubelet::ResolvConfSource::file(file).with_context(|| format!("--resolv-conf {}", file.display()))?;
+    }
+    config.secrets = kubelet::config::Secrets { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
+    config.max_pods = options.resources.max_pods;
+    config.reservations = options.resources.reservations()?;
+    config.eviction = options.resources.eviction();
+    config.containers = options.containers.rules();
+    config.pod_pids_max = options.containers.pod_pids_max();
+    config.image_gc = options.images.collection();
+    config.credential_providers = Arc::new(options.images.providers(&node.data_dir)?);
+    config.docker_config_files = kubelet_images::images::docker_config_files(&config.root_dir);
+    let unmet = kubelet::preconditions::unmet(&config, options.containers.demands());
+    if !unmet.is_empty() {
+        bail!("{}", unmet.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n       "));
+    }
+    Ok(config)
+}
+
+fn other_addresses(options: &NodeOptions) -> Vec<NodeAddress> {
+    let external = options.node_external_ip.iter().map(|address| ("ExternalIP", address.to_string()));
+    let names = [("InternalDNS", &options.node_internal_dns), ("ExternalDNS", &options.node_external_dns)];
+    let names = names.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.clone())));
+    external.chain(names).map(|(kind, address)| NodeAddress { type_: kind.to_owned(), address }).collect()
+}
+
+/// What the kubelet needs of the cluster.
+pub struct Connections<'a> {
+    pub client: Client,
+    pub policies: Option<network_policy::Gate>,
+    /// Reads all Nodes, which a kubelet may not list.
+    pub nodes: Informers,
+    pub tls: &'a KubeletTls,
+}
+
+/// Starts the kubelet. An agent knows its addresses and the cluster's network only now.
+pub fn start(
+    mut config: kubelet::Config,
+    node: &LocalNode,
+    to: Connections<'_>,
+    shutdown: &Shutdown,
+) -> anyhow::Result<()> {
+    let (clients, tls) =
+        (to.tls.clients.clone(), pki::tls::server_config(&to.tls.identity, to.tls.clients.roots().clone())?);
+    config.client = Some(to.client);
+    config.node_ips = node.ips.iter().copied().collect();
+    config.cluster_dns = vec![*node.network.dns_addresses().primary()];
+    config.cluster_domain = node.network.cluster_domain.clone();
+    config.pod_network = to.policies.map(|gate| Arc::new(PolicyGate(gate)) as Arc<dyn PodNetwork>);
+    config.permits = Some(crate::permits::settings(&node.options, to.tls.for_guard.clone()));
+    config.server = Some(kubelet::config::Server {
+        address: node.bind_address,
+        port: node.options.kubelet_port,
+        tls: tls.into(),
+        clients,
+        certificates: vec![("server", to.tls.identity.clone()), ("client", to.tls.for_peers.1.clone())],
+    });
+    if let Runtime::Private(private) = &mut config.runtime {
+        private.proxies = node.proxies();
+    }
+    if node.options.images.embedded_registry {
+        config.image_peers = Some(image_peers(node, to.nodes, to.tls)?);
+    }
+    let stop = shutdown.clone();
+    supervise_to_end("kubelet", shutdown, move || kubelet::run(config.clone(), stop.clone()));
+    Ok(())
+}
+
+/// The other Ready nodes.
+fn image_peers(node: &LocalNode, informers: Informers, tls: &KubeletTls) -> anyhow::Result<Peers> {
+    let ((roots, identity), own) = (&tls.for_peers, node.name.clone());
+    let nodes = informers.get::<reachability::Node>(Scope::all());
+    let find = move || -> BoxFuture<'static, _> {
+        let (nodes, own) = (nodes.clone(), own.clone());
+        Box::pin(async move {
+            nodes.synced().await;
+            let others = nodes.store().list().into_iter().filter(|other| client::Cached::name(&**other) != own);
+            others.filter(|other| other.has_condition("Ready", "True")).filter_map(|other| other.kubelet()).collect()
+        })
+    };
+    Ok(Peers { tls: Arc::new(pki::tls::client_config(roots.clone(), Some(identity))?), find: Arc::new(find) })
+}
+
+/// Connects the kubelet with the network policies.
+struct PolicyGate(network_policy::Gate);
+
+impl PodNetwork for PolicyGate {
+    fn enter<'a>(
+        &'a self,
+        pod: &'a Pod,
+        addresses: &'a [IpAddr],
+    ) -> BoxFuture<'a, Result<(), Box<dyn Error + Send + Sync>>> {
+        Box::pin(async move { Ok(self.0.enter(serde_json::to_value(pod)?, addresses).await?) })
+    }
+
+    fn leave(&self, uid: &str) {
+        self.0.leave(uid);
+    }
+}

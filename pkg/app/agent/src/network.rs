@@ -1,0 +1,214 @@
+//! The node's pod network.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use client::{Informers, Recorder, Scope, Subscription};
+use cni::BRIDGE;
+use component_base::Shutdown;
+use component_base::task::{supervise, supervise_to_end};
+use families::PerFamily;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use netlink::Event;
+
+use crate::checked_node::CniFolders;
+use crate::node::LocalNode;
+
+/// How long to wait for more changes of the machine after the first.
+const SETTLE: Duration = Duration::from_millis(300);
+/// The interval between two looks at what the kernel has no events for: most sysctls, and legacy iptables.
+const HOST_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Configures the pod network as soon as the node has its pod CIDRs, and maintains the routes to other nodes' pods.
+/// These are separate tasks, so that a node that cannot reach others still runs pods.
+pub fn start_pods(node: &LocalNode, cni: &CniFolders, informers: Informers, shutdown: &Shutdown) -> anyhow::Result<()> {
+    let options = &node.options;
+    if options.flannel_backend() == "none" {
+        return Ok(());
+    }
+    let backend: overlay::Backend = options.flannel_backend().parse().map_err(anyhow::Error::msg)?;
+    let uplink = match &node.options.flannel_iface {
+        Some(name) => overlay::Uplink::Interface(name.clone()),
+        None => overlay::Uplink::Addresses(node.ips),
+    };
+    let pod_network = PodNetwork {
+        node_name: node.name.clone(),
+        bin_dir: cni.bin.clone(),
+        conf_dir: cni.conf.clone(),
+        data_dir: node.data_dir.join("agent/cni"),
+        cluster_cidr: node.network.cluster_cidr,
+        service_cidr: node.network.service_cidr,
+        backend,
+        uplink: uplink.clone(),
+    };
+    let client = informers.client();
+    let config = overlay::Config {
+        informers: node.saved_informers("overlay", client.clone(), shutdown),
+        client: client.clone(),
+        recorder: Recorder::new(client.clone(), "coracle-overlay", &node.name, shutdown),
+        node_name: node.name.clone(),
+        backend,
+        uplink,
+    };
+    let for_firewalls = pod_network.clone();
+    supervise("host firewalls", shutdown, move || for_firewalls.clone().follow_firewalls());
+    supervise("pod network", shutdown, move || pod_network.clone().follow(informers.clone()));
+    let stop = shutdown.clone();
+    supervise_to_end("overlay", shutdown, move || overlay::run(config.clone(), stop.clone()));
+    Ok(())
+}
+
+/// Configures the CNI plugin of this node.
+#[derive(Clone)]
+struct PodNetwork {
+    node_name: String,
+    bin_dir: PathBuf,
+    conf_dir: PathBuf,
+    data_dir: PathBuf,
+    cluster_cidr: PerFamily<IpNet>,
+    service_cidr: PerFamily<IpNet>,
+    backend: overlay::Backend,
+    uplink: overlay::Uplink,
+}
+
+impl PodNetwork {
+    async fn follow(self, informers: Informers) -> anyhow::Result<()> {
+        let mut changes = informers.get::<Node>(Scope::object("", &self.node_name)).subscribe();
+        // After a reboot, pods can start before any server answers.
+        let mut cidrs = match self.saved_cidrs() {
+            Some(saved) => saved,
+            None => other_cidrs(&mut changes, None).await?,
+        };
+        loop {
+            cidrs = self.maintain(cidrs, &mut changes).await?;
+        }
+    }
+
+    /// Configures the network, and repairs it after changes of the machine. Returns when the node has other ranges.
+    async fn maintain(
+        &self,
+        cidrs: PerFamily<IpNet>,
+        changes: &mut Subscription<Node>,
+    ) -> anyhow::Result<PerFamily<IpNet>> {
+        let rules = nft::Watch::open(cidrs.families().map(cni::watched_rules))?;
+        let mut links =
+            netlink::Watch::open(|event| !matches!(event, Event::Link { name, .. } if name.starts_with("veth")))?;
+        let mut forwarding = netlink::ForwardingWatch::open()?;
+        let mut options = self.options(cidrs).await;
+        run_blocking(cni::configure, &options).await?;
+        tracing::info!(pod_cidr = %cidrs, "configured the pod network");
+        self.save_cidrs(cidrs).await?;
+        let mut due = Instant::now() + HOST_INTERVAL;
+        let mut have_links_changed = false;
+        loop {
+            tokio::select! {
+                other = other_cidrs(changes, Some(cidrs)) => return other,
+                () = rules.removed() => run_blocking(cni::configure, &options).await?,
+                Some(_) = links.next() => {
+                    have_links_changed = true;
+                    due = due.min(Instant::now() + SETTLE);
+                }
+                () = forwarding.changed() => due = due.min(Instant::now() + SETTLE),
+                () = tokio::time::sleep_until(due.into()) => {
+                    if std::mem::take(&mut have_links_changed) {
+                        // While the uplink is away, its last MTU stays.
+                        options.mtu = overlay::pod_mtu(&self.uplink, self.backend, cidrs.families()).await.unwrap_or(options.mtu);
+                        run_blocking(cni::repair_bridge, &options).await?;
+                    }
+                    cni::set_sysctls(&options)?;
+                    due = Instant::now() + HOST_INTERVAL;
+                }
+            }
+        }
+    }
+
+    /// Allows pods again when a firewall is enabled or reloaded. Its programs can be slow, so this is a task of its own.
+    async fn follow_firewalls(self) -> anyhow::Result<()> {
+        let rules = nft::Watch::open([])?;
+        let mut is_settled = true;
+        loop {
+            let has_changed = tokio::time::timeout(HOST_INTERVAL, rules.foreign_change()).await.is_ok();
+            let cluster = self.cluster_cidr;
+            if is_settled && !has_changed {
+                if cluster.families().any(cni::firewall::is_legacy_in_use) {
+                    tokio::task::spawn_blocking(move || cni::firewall::open_legacy_iptables(&cluster)).await?;
+                }
+                continue;
+            }
+            tokio::time::sleep(SETTLE).await;
+            let started = Instant::now();
+            let data_dir = self.data_dir.clone();
+            is_settled =
+                tokio::task::spawn_blocking(move || cni::firewall::accept_pods(&cluster, BRIDGE, &data_dir)).await?;
+            // Beside a program that changes its rules all the time, this loop mostly rests.
+            tokio::time::sleep((started.elapsed() * 10).min(HOST_INTERVAL)).await;
+        }
+    }
+
+    async fn save_cidrs(&self, cidrs: PerFamily<IpNet>) -> anyhow::Result<()> {
+        if self.saved_cidrs() == Some(cidrs) {
+            return Ok(());
+        }
+        let file = self.saved_cidrs_file();
+        let written = tokio::task::spawn_blocking(move || pki::write_private(&file, cidrs.to_string().as_bytes()));
+        written.await?.context("saving the node's podCIDRs")
+    }
+
+    async fn options(&self, pod_cidrs: PerFamily<IpNet>) -> cni::Options {
+        // Pods must run even without an uplink.
+        let mtu = overlay::pod_mtu(&self.uplink, self.backend, pod_cidrs.families()).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot reach pods of other nodes");
+            overlay::usual_pod_mtu(self.backend, pod_cidrs.families())
+        });
+        cni::Options {
+            bin_dir: self.bin_dir.clone(),
+            conf_dir: self.conf_dir.clone(),
+            data_dir: self.data_dir.clone(),
+            pod_cidrs,
+            cluster_cidr: self.cluster_cidr,
+            service_cidr: Some(self.service_cidr),
+            bridge: BRIDGE.into(),
+            mtu,
+        }
+    }
+
+    fn saved_cidrs_file(&self) -> PathBuf {
+        self.data_dir.join("pod-cidr")
+    }
+
+    /// The podCIDRs of the last start, if the file exists and is valid.
+    fn saved_cidrs(&self) -> Option<PerFamily<IpNet>> {
+        std::fs::read_to_string(self.saved_cidrs_file()).ok()?.parse().ok()
+    }
+}
+
+async fn run_blocking(step: fn(&cni::Options) -> Result<(), cni::Error>, options: &cni::Options) -> anyhow::Result<()> {
+    let options = options.clone();
+    Ok(tokio::task::spawn_blocking(move || step(&options)).await??)
+}
+
+/// Waits until the node has other pod ranges than `current`.
+async fn other_cidrs(
+    changes: &mut Subscription<Node>,
+    current: Option<PerFamily<IpNet>>,
+) -> anyhow::Result<PerFamily<IpNet>> {
+    while let Some(change) = changes.next().await {
+        let Some(text) = change.new.as_ref().and_then(|node| pod_cidrs(node)) else { continue };
+        let cidrs =
+            text.parse().map_err(anyhow::Error::msg).with_context(|| format!("the node's podCIDRs {text:?}"))?;
+        if current != Some(cidrs) {
+            return Ok(cidrs);
+        }
+    }
+    // Only a shutdown ends the changes.
+    std::future::pending().await
+}
+
+/// The node's pod ranges, separated by commas, once it has them.
+fn pod_cidrs(node: &Node) -> Option<String> {
+    let spec = node.spec.as_ref()?;
+    let all = spec.pod_cidrs.as_ref().filter(|all| !all.is_empty()).map(|all| all.join(","));
+    all.or_else(|| spec.pod_cidr.clone())
+}

@@ -1,0 +1,61 @@
+//! The node on this machine.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use client::{Client, Informers};
+use component_base::Shutdown;
+use component_base::proxy::Proxies;
+use config::{NetworkOptions, NodeOptions};
+use families::PerFamily;
+
+/// What is known about the node before it starts.
+pub struct LocalNode {
+    pub name: String,
+    pub ips: PerFamily<IpAddr>,
+    pub data_dir: PathBuf,
+    /// The cluster's network.
+    pub network: NetworkOptions,
+    pub options: NodeOptions,
+    /// The address of the kubelet's own API.
+    pub bind_address: IpAddr,
+    /// Packaged components that are left out.
+    pub disable: Vec<String>,
+    /// The machines that this node cannot reach, once it runs.
+    pub peers: reachability::Peers,
+    /// The nodes that have not answered it for several seconds. A server reports them.
+    pub silent_nodes: reachability::SilentNodes,
+}
+
+/// What the kubelet's own API presents, and the authority of its clients.
+pub struct KubeletTls {
+    pub identity: pki::Identity,
+    pub clients: pki::ClientVerifier,
+    /// The authorities of other kubelets, and the identity that this node shows them.
+    pub for_peers: (pki::Roots, pki::Identity),
+    pub for_guard: kubelet::permits::Access,
+}
+
+impl LocalNode {
+    /// Informers that keep their objects on disk, so that `component` works without a server.
+    pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
+        Informers::new(client, shutdown.clone()).saved_in(self.data_dir.join("agent/last-known").join(component))
+    }
+
+    /// The proxies of the environment, for everything outside the cluster.
+    pub fn proxies(&self) -> Proxies {
+        let ranges = self.network.cluster_cidr.iter().chain(self.network.service_cidr.iter()).map(ToString::to_string);
+        let names = [".svc".to_owned(), format!(".{}", self.network.cluster_domain)];
+        let cluster: Vec<String> = ranges.chain(self.ips.iter().map(ToString::to_string)).chain(names).collect();
+        Proxies::read(|name| std::env::var(name).ok(), &cluster)
+    }
+
+    pub fn is_disabled(&self, component: &str) -> bool {
+        self.disable.iter().any(|disabled| disabled == component)
+    }
+}
+
+/// The network over which nodes check each other and answer DNS queries for each other.
+pub fn peer_network(options: &NodeOptions) -> reachability::Network {
+    if options.flannel_backend() == "none" { reachability::Network::Nodes } else { reachability::Network::Pods }
+}

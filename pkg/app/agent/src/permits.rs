@@ -1,0 +1,39 @@
+//! The node's settings for permits, and the start of the guard's process.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use auth::bootstrap::joining::CONFIG_PATH;
+use client::{Client, raw};
+use config::NodeOptions;
+use futures::future::BoxFuture;
+use join::protocol::ClusterInfoResponse;
+use kubelet::permits::{Access, Settings};
+
+pub fn settings(options: &NodeOptions, access: Access) -> Settings {
+    Settings {
+        folder: options.run_dir.join("guard"),
+        duration: options.permits.permit_duration,
+        watchdog: options.permits.watchdog_device.clone(),
+        access,
+        count_voters,
+    }
+}
+
+fn count_voters(client: Client) -> BoxFuture<'static, kube::Result<Option<usize>>> {
+    Box::pin(async move {
+        let text = raw::get(&client, CONFIG_PATH).await?;
+        Ok(serde_json::from_str::<ClusterInfoResponse>(&text).map_err(kube::Error::SerdeError)?.voters)
+    })
+}
+
+/// `coracle guard`.
+pub fn guard(folder: PathBuf) -> anyhow::Result<()> {
+    component_base::logging::init("warn")?;
+    host::host_names::use_no_modules();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let outcome = runtime.block_on(guard::process::run(guard::Folder(folder)));
+    // A lookup of a server's name may hang.
+    runtime.shutdown_background();
+    outcome.context("the guard")
+}

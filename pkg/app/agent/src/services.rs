@@ -1,0 +1,106 @@
+//! The node's part of Services: checks of peers, proxy, DNS and network policies.
+
+use std::net::IpAddr;
+
+use client::{Client, Informers};
+use component_base::Shutdown;
+use component_base::task::{supervise, supervise_to_end};
+use host::data_plane;
+
+use crate::conditions::Conditions;
+use crate::node::{LocalNode, peer_network};
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+
+/// The addresses of the cluster's DNS server, if this node runs it.
+fn own_dns_addresses(node: &LocalNode) -> Vec<IpAddr> {
+    if node.is_disabled("dns") { Vec::new() } else { node.network.dns_addresses().iter().copied().collect() }
+}
+
+pub fn start_peer_checks(node: &LocalNode, informers: Informers, shutdown: &Shutdown) {
+    let file = node.data_dir.join("agent/peers.json");
+    if node.is_disabled("peer-checks") {
+        // Its verdicts would be outdated when the checks are on again. Usually there is none.
+        let _ = std::fs::remove_file(file);
+        node.silent_nodes.set(Default::default());
+        return;
+    }
+    let (node_name, network, peers) = (node.name.clone(), peer_network(&node.options), node.peers.clone());
+    let silent_nodes = node.silent_nodes.clone();
+    let config = reachability::Config { informers, node_name, network, file, peers, silent_nodes };
+    supervise("peer checks", shutdown, move || reachability::run(config.clone()));
+}
+
+pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditions, shutdown: &Shutdown) {
+    let health = conditions.follow(proxy::CONDITION, node.is_disabled("proxy"));
+    let route_localnet = proxy::RouteLocalnet::new(&node.options.run_dir);
+    if node.is_disabled("proxy") {
+        shutdown.spawn(proxy::remove_rules(route_localnet));
+        return;
+    }
+    let local = virtual_ip::LocalConfig {
+        informers: informers.clone(),
+        node_name: node.name.clone(),
+        node_address: *node.ips.primary(),
+        peers: node.peers.clone(),
+    };
+    shutdown.spawn(virtual_ip::run_local(local, shutdown.clone()));
+    let config = proxy::Config {
+        route_localnet,
+        informers,
+        peers: node.peers.clone(),
+        health,
+        node_name: node.name.clone(),
+        cluster_cidr: node.network.cluster_cidr,
+        own_addresses: own_dns_addresses(node).into_iter().collect(),
+    };
+    let stop = shutdown.clone();
+    supervise_to_end("proxy", shutdown, move || proxy::run(config.clone(), stop.clone()));
+}
+
+pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions: &Conditions, shutdown: &Shutdown) {
+    let health = conditions.follow(dns::CONDITION, node.is_disabled("dns"));
+    if node.is_disabled("dns") {
+        shutdown.spawn(dns::remove_rules());
+        return;
+    }
+    let config = dns::Config {
+        informers: node.saved_informers("dns", client, shutdown),
+        node_informers: nodes,
+        node_name: node.name.clone(),
+        cluster_cidr: node.network.cluster_cidr,
+        network: peer_network(&node.options),
+        peers: node.peers.clone(),
+        health,
+        addresses: node.network.dns_addresses().iter().copied().collect(),
+        domain: node.network.cluster_domain.clone(),
+        resolv_conf: node.options.resolv_conf.clone().unwrap_or_else(|| RESOLV_CONF.into()),
+    };
+    let stop = shutdown.clone();
+    data_plane::start(|| supervise_to_end("dns", shutdown, move || dns::run(config.clone(), stop.clone())));
+}
+
+/// Enforces network policies, unless another CNI plugin does.
+pub fn start_policies(node: &LocalNode, client: Client, shutdown: &Shutdown) -> Option<network_policy::Gate> {
+    if node.options.flannel_backend() == "none" {
+        shutdown.spawn(network_policy::remove_rules());
+        return None;
+    }
+    if node.is_disabled("network-policy") {
+        tracing::warn!("this node does not enforce network policies, because they are disabled");
+        shutdown.spawn(network_policy::remove_rules());
+        return None;
+    }
+    let gate = network_policy::Gate::default();
+    let config = network_policy::Config {
+        families: node.network.cluster_cidr.families().collect(),
+        informers: Informers::new(client, shutdown.clone()),
+        node_name: node.name.clone(),
+        dns: own_dns_addresses(node).into_iter().map(|address| (address, dns::PORT).into()).collect(),
+        file: node.data_dir.join("agent/network-policies.json"),
+        gate: gate.clone(),
+    };
+    let stop = shutdown.clone();
+    supervise_to_end("network policies", shutdown, move || network_policy::run(config.clone(), stop.clone()));
+    Some(gate)
+}

@@ -1,0 +1,22 @@
+//! Access to the cluster as its administrator.
+
+use anyhow::{Context as _, anyhow};
+use client::{Client, raw};
+use config::joining::AdminOptions;
+use serde_json::Value;
+
+pub async fn connect(admin: &AdminOptions) -> anyhow::Result<Client> {
+    let client = client::from_kubeconfig_with_agent(&admin.kubeconfig, "coracle").await;
+    client.context("--kubeconfig: run this on a server, or give the administrator's kubeconfig")
+}
+
+/// Reads JSON at `path` from the server in the kubeconfig.
+pub async fn get(admin: &AdminOptions, path: &str) -> anyhow::Result<Value> {
+    let client = connect(admin).await?;
+    let server = || format!("the server of --kubeconfig {}", admin.kubeconfig.display());
+    let text = raw::get(&client, path).await.map_err(|error| match error {
+        kube::Error::Api(status) => anyhow!("{}: {}", server(), status.message),
+        error => anyhow!("{} does not answer; is it running? ({})", server(), raw::root_cause(&error)),
+    })?;
+    serde_json::from_str(&text).with_context(|| format!("response of {path}"))
+}

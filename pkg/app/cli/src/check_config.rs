@@ -1,0 +1,149 @@
+//! `coracle check-config`: checks whether this machine can run a node, and prints a remedy for everything that is
+//! missing.
+
+use std::path::Path;
+
+use anyhow::bail;
+use config::{CheckOptions, NetworkOptions, config_file};
+use host::cgroups;
+use host::finding::Finding;
+use host::network_trial::NetworkUse;
+use host::requirements::{free_bytes, is_installed};
+use kubelet_images::containerd::{self, snapshotter};
+
+/// Prints a line for each check. Fails if anything needed is missing.
+pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
+    let machine = vec![overlay(options), root(), space(&options.data_dir)];
+    let findings: Vec<Finding> =
+        [programs(), kernel(), cgroups::check(cgroups::ROOT.as_ref()), machine, network(options), firewalls()]
+            .into_iter()
+            .flatten()
+            .collect();
+    for finding in &findings {
+        match (&finding.remedy, finding.needed) {
+            (None, _) => println!("ok       {}", finding.what),
+            (Some(remedy), true) => println!("missing  {}: {remedy}", finding.what),
+            (Some(remedy), false) => println!("optional {}: {remedy}", finding.what),
+        }
+    }
+    if findings.iter().any(|finding| finding.needed && finding.remedy.is_some()) {
+        bail!("a node cannot run here yet: see the lines marked \"missing\"");
+    }
+    Ok(())
+}
+
+/// The programs that nodes and users start, how to install each, and whether a node needs it.
+const PROGRAMS: &[(&str, &str, bool)] = &[
+    ("containerd", "apt-get install containerd", true),
+    ("runc", "apt-get install runc", true),
+    ("nft", "apt-get install nftables", true),
+    // Debian has version 1.20, which is too old.
+    ("kubectl", "see https://kubernetes.io/docs/tasks/tools/", false),
+];
+
+fn programs() -> Vec<Finding> {
+    let find = |&(name, source, needed): &(&str, &str, bool)| Finding {
+        what: format!("program {name}"),
+        remedy: (!is_installed(name)).then(|| format!("install it: {source}")),
+        needed,
+    };
+    PROGRAMS.iter().map(find).collect()
+}
+
+/// Kernel features that pods need for their file system and network.
+const KERNEL: &[(&str, &str)] = &[
+    ("/proc/sys/net/ipv4/ip_forward", "a kernel with IPv4 networking"),
+    ("/proc/self/ns/net", "a kernel with network namespaces (CONFIG_NET_NS)"),
+    ("/proc/self/ns/pid", "a kernel with process namespaces (CONFIG_PID_NS)"),
+];
+
+fn kernel() -> Vec<Finding> {
+    let exists = |&(path, remedy): &(&str, &str)| Finding {
+        what: path.to_owned(),
+        remedy: (!Path::new(path).exists()).then(|| remedy.to_owned()),
+        needed: true,
+    };
+    KERNEL.iter().map(exists).collect()
+}
+
+/// A node needs overlayfs only if its settings name it, or its images are stored in it.
+fn overlay(options: &CheckOptions) -> Finding {
+    let runtime = containerd::Options::below(&options.data_dir);
+    let named = config_file::values_of(options.config.as_deref(), "snapshotter").map(|values| values.concat());
+    let needed = named.as_deref().or(runtime.snapshotter_in_use()) == Some(snapshotter::OVERLAYFS);
+    let otherwise = if needed { "or set `snapshotter: native`" } else { "without it, a node copies its images" };
+    let remedy = snapshotter::try_overlay(&runtime.root).err().map(|error| format!("{error}; {otherwise}"));
+    Finding { what: "overlay file system".to_owned(), remedy, needed }
+}
+
+/// The settings of the configuration file, and those that an agent has from its servers.
+fn network_use(options: &CheckOptions) -> NetworkUse {
+    let value = |key| config_file::values_of(options.config.as_deref(), key).map(|values| values.join(","));
+    let mut network = NetworkOptions::default();
+    network.cluster_cidr = value("cluster-cidr").and_then(|text| text.parse().ok()).unwrap_or(network.cluster_cidr);
+    let mut flannel_backend = value("flannel-backend").unwrap_or_else(|| "vxlan".to_owned());
+    let mut disable: Vec<String> = value("disable").unwrap_or_default().split(',').map(str::to_owned).collect();
+    if let Some(info) = join::node::saved_info(&options.data_dir) {
+        network.adopt(&info);
+        flannel_backend = info.flannel_backend;
+        disable.extend(info.disabled);
+    }
+    NetworkUse { cluster_cidr: network.cluster_cidr, flannel_backend, disable }
+}
+
+/// Tries the network's features, and reads the firewalls. Other checks report it if that is impossible.
+fn network(options: &CheckOptions) -> Vec<Finding> {
+    if !rustix::process::geteuid().is_root() || !is_installed("nft") {
+        return Vec::new();
+    }
+    let network = network_use(options);
+    let mut findings = network.check();
+    if network.has_own_pod_network() {
+        findings.extend(cni::firewall::obstacles(&network.cluster_cidr, cni::BRIDGE).iter().map(closed_chain));
+    }
+    findings
+}
+
+/// The chain may allow pods in a way that Coracle cannot read, so this fails no check.
+fn closed_chain(obstacle: &cni::firewall::Obstacle) -> Finding {
+    let remedy = match obstacle.is_opened_by_node {
+        true => OPENED_BY_NODE.to_owned(),
+        false => format!("allow it, and add the same rules to the firewall's file: {}", obstacle.commands.join(" && ")),
+    };
+    Finding { what: format!("firewall ({}) drops pod traffic", obstacle.chain), remedy: Some(remedy), needed: false }
+}
+
+const OPENED_BY_NODE: &str = "a running node allows the pod range there; for several machines, open TCP 6443, 2380 and 10250 and UDP 8472 yourself";
+/// Programs that manage a firewall, and the argument that shows its state.
+const FIREWALLS: &[(&str, &str)] = &[("firewall-cmd", "--state"), ("ufw", "status")];
+
+fn firewalls() -> Vec<Finding> {
+    let is_on = |program: &str, status: &str| {
+        let output = std::process::Command::new(program).arg(status).output();
+        let says_off = |text: &[u8]| String::from_utf8_lossy(text).contains("inactive");
+        output.is_ok_and(|output| output.status.success() && !says_off(&output.stdout))
+    };
+    let on = FIREWALLS.iter().filter(|(program, status)| is_on(program, status));
+    let finding = |&(program, _): &(&str, &str)| Finding {
+        what: format!("firewall ({program}) is active"),
+        remedy: Some(OPENED_BY_NODE.to_owned()),
+        needed: false,
+    };
+    on.map(finding).collect()
+}
+
+fn root() -> Finding {
+    let is_root = rustix::process::geteuid().is_root();
+    Finding { what: "run as root".to_owned(), remedy: (!is_root).then(|| "use sudo".to_owned()), needed: true }
+}
+
+fn space(data_dir: &Path) -> Finding {
+    const WANTED: u64 = 2 << 30;
+    let free = free_bytes(data_dir).unwrap_or(0);
+    Finding {
+        what: format!("{} MiB free for {}", free >> 20, data_dir.display()),
+        remedy: (free < WANTED)
+            .then(|| "2 GiB are recommended; free some space, or give another --data-dir".to_owned()),
+        needed: false,
+    }
+}

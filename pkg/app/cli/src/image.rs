@@ -1,0 +1,78 @@
+//! `coracle image`: puts images into this node's containerd, and lists them.
+
+use std::io::IsTerminal as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use config::images::{ImageArguments, ImageCommand};
+use cri::{ImageService as _, Remote, RuntimeService as _};
+use indicatif::{ProgressBar, ProgressStyle};
+use kubelet_images::import;
+
+pub async fn run(arguments: ImageArguments) -> anyhow::Result<()> {
+    let private = || format!("unix://{}/containerd/containerd.sock", arguments.run_dir.display());
+    let endpoint = arguments.container_runtime_endpoint.clone().unwrap_or_else(private);
+    let remote = Remote::new(&endpoint)?;
+    let no_answer = || format!("containerd does not answer at {endpoint}; does a node run here, and are you root?");
+    remote.version().await.ok().with_context(no_answer)?;
+    match &arguments.command {
+        ImageCommand::Import { file } => import(&remote, file, &arguments.data_dir.join("agent/kubelet")).await,
+        ImageCommand::Ls => list(&remote).await,
+    }
+}
+
+fn bar(template: &str) -> ProgressBar {
+    ProgressBar::no_length()
+        .with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
+}
+
+async fn import(remote: &Remote, file: &Path, root_dir: &Path) -> anyhow::Result<()> {
+    ensure!(root_dir.is_dir(), "{} does not exist; give the --data-dir of the node", root_dir.display());
+    let copy = (file == Path::new("-")).then(|| copy_input(root_dir)).transpose()?;
+    let bar = bar("importing {bar:40} {bytes}/{total_bytes} {bytes_per_sec}");
+    let shown = bar.clone();
+    let progress = Arc::new(move |bytes, total| {
+        shown.set_length(total);
+        shown.inc(bytes);
+    });
+    let names =
+        import::one(&remote.containerd(), remote, copy.as_ref().map_or(file, |copy| copy.path()), root_dir, progress)
+            .await;
+    bar.finish_and_clear();
+    let names = names.with_context(|| file.display().to_string())?;
+    import::keep(root_dir, &names)?;
+    names.iter().for_each(|name| println!("{name}"));
+    if names.iter().any(|name| name.ends_with(":latest")) {
+        eprintln!("note: pods pull the tag latest from its registry unless they have imagePullPolicy: IfNotPresent");
+    }
+    Ok(())
+}
+
+/// An archive is read out of order, so it needs a file. `/tmp` may be in memory.
+fn copy_input(folder: &Path) -> anyhow::Result<tempfile::NamedTempFile> {
+    ensure!(
+        !std::io::stdin().is_terminal(),
+        "standard input is a terminal; try `docker save IMAGE | coracle image import -`"
+    );
+    let (mut copy, bar) = (tempfile::NamedTempFile::new_in(folder)?, bar("reading {bytes} {bytes_per_sec}"));
+    let copied = std::io::copy(&mut bar.wrap_read(std::io::stdin().lock()), &mut copy);
+    bar.finish_and_clear();
+    copied.context("copying standard input")?;
+    Ok(copy)
+}
+
+async fn list(remote: &Remote) -> anyhow::Result<()> {
+    let mut rows = Vec::new();
+    for image in remote.list_images().await? {
+        let id: String = image.id.trim_start_matches("sha256:").chars().take(12).collect();
+        let mut names = if image.repo_tags.is_empty() { image.repo_digests } else { image.repo_tags };
+        names.extend(names.is_empty().then(|| "<none>".to_owned()));
+        rows.extend(names.into_iter().map(|name| (name, id.clone(), crate::store::size(image.size))));
+    }
+    rows.sort();
+    rows.insert(0, ("NAME".to_owned(), "ID".to_owned(), "SIZE".to_owned()));
+    let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0);
+    rows.iter().for_each(|(name, id, size)| println!("{name:<width$}  {id:<12}  {size:>10}"));
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! `coracle kubectl|crictl|ctr`: runs the installed program, configured for this cluster.
+//!
+//! No links with these names may lead to `coracle`: the commands would start themselves.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::bail;
+use config::{Passthrough, config_file};
+
+const KUBECONFIG: &str = "/etc/coracle/coracle.yaml";
+const RUN_DIR: &str = "/run/coracle";
+
+/// The administrator's kubeconfig, which this machine's server writes.
+fn kubeconfig() -> PathBuf {
+    let given = std::env::var_os("CORACLE_KUBECONFIG_OUTPUT").map(PathBuf::from);
+    given.or_else(|| config_file::value_of("write-kubeconfig").map(PathBuf::from)).unwrap_or_else(|| KUBECONFIG.into())
+}
+
+/// The socket of the node's containerd.
+fn socket() -> String {
+    let run_dir = config_file::value_of("run-dir").unwrap_or_else(|| RUN_DIR.to_owned());
+    format!("{run_dir}/containerd/containerd.sock")
+}
+
+pub fn kubectl(options: &Passthrough) -> anyhow::Result<()> {
+    let mut command = Command::new("kubectl");
+    let is_chosen = |argument: &OsString| argument.to_string_lossy().starts_with("--kubeconfig");
+    if std::env::var_os("KUBECONFIG").is_none() && !options.arguments.iter().any(is_chosen) {
+        command.env("KUBECONFIG", readable(&kubeconfig())?);
+    }
+    become_program(command, options, "1.32 or later, see https://kubernetes.io/docs/tasks/tools/")
+}
+
+pub fn crictl(options: &Passthrough) -> anyhow::Result<()> {
+    let mut command = Command::new("crictl");
+    if std::env::var_os("CONTAINER_RUNTIME_ENDPOINT").is_none() {
+        command.env("CONTAINER_RUNTIME_ENDPOINT", format!("unix://{}", socket()));
+    }
+    become_program(command, options, "the cri-tools package of your distribution")
+}
+
+pub fn ctr(options: &Passthrough) -> anyhow::Result<()> {
+    let mut command = Command::new("ctr");
+    command.args(["--namespace", "k8s.io"]);
+    if std::env::var_os("CONTAINERD_ADDRESS").is_none() {
+        command.args(["--address", &socket()]);
+    }
+    become_program(command, options, "it comes with containerd")
+}
+
+fn readable(path: &Path) -> anyhow::Result<PathBuf> {
+    match std::fs::File::open(path) {
+        Ok(_) => Ok(path.to_owned()),
+        Err(error) => {
+            bail!(
+                "{}: {error}; is the server running, and are you root? To use another cluster, set KUBECONFIG",
+                path.display()
+            )
+        }
+    }
+}
+
+/// Replaces this process by the program. Returns only if that fails.
+fn become_program(mut command: Command, options: &Passthrough, remedy: &str) -> anyhow::Result<()> {
+    let name: &OsStr = command.get_program();
+    let name = name.to_string_lossy().into_owned();
+    let error = command.args(&options.arguments).exec();
+    if error.kind() == std::io::ErrorKind::NotFound {
+        bail!("{name} is not on PATH; install it: {remedy}");
+    }
+    bail!("{name}: {error}")
+}

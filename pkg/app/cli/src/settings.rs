@@ -1,0 +1,56 @@
+//! `coracle settings`: prints the values that the server or agent of this machine uses.
+
+use std::fmt::Write as _;
+
+use anyhow::{Context as _, bail};
+use config::SettingsOptions;
+use config::effective::{Effective, agreed};
+use config::files::{self, ReadFiles};
+use config::invocation::Invocation;
+use config::unit;
+use serde_json::json;
+
+pub fn run(SettingsOptions { get, show_secrets, command }: SettingsOptions) -> anyhow::Result<()> {
+    let invocations = match command.is_empty() {
+        true => unit::invocations(&files::local, Invocation::running)?,
+        false => vec![Invocation::here(command)?],
+    };
+    let candidates = evaluate(&invocations, &files::local)?;
+    if let Some(key) = get {
+        let values =
+            agreed(&candidates, &key)?.with_context(|| format!("{} has no flag --{key}", invocations[0].source))?;
+        values.iter().for_each(|value| println!("{value}"));
+        return Ok(());
+    }
+    for (invocation, effective) in invocations.iter().zip(&candidates) {
+        print!("--- # {}\n{}", invocation.source, as_yaml(effective, show_secrets));
+    }
+    let problems: Vec<String> = candidates.into_iter().flat_map(|effective| effective.problems).collect();
+    if !problems.is_empty() {
+        bail!("a start would fail: {}", problems.join("; "));
+    }
+    Ok(())
+}
+
+/// The values of these keys on another machine, as far as its role has them.
+pub fn of_machine(read: ReadFiles<'_>, keys: &[&str]) -> anyhow::Result<fleet::Settings> {
+    let candidates = evaluate(&unit::invocations(read, Vec::new)?, read)?;
+    keys.iter().map(|key| Ok(((*key).to_owned(), agreed(&candidates, key)?.unwrap_or_default().join(",")))).collect()
+}
+
+fn evaluate(invocations: &[Invocation], read: ReadFiles<'_>) -> anyhow::Result<Vec<Effective>> {
+    invocations.iter().map(|invocation| Effective::of(invocation, read)).collect()
+}
+
+fn as_yaml(effective: &Effective, show_secrets: bool) -> String {
+    let mut text = String::new();
+    for (key, value) in effective.values.iter().filter(|(_, value)| !value.texts.is_empty()) {
+        // Writing to a String cannot fail.
+        let _ = match () {
+            () if value.is_secret && !show_secrets => writeln!(text, "# {key} is set; --show-secrets prints it"),
+            () if value.is_list => writeln!(text, "{key}: {}", json!(value.texts)),
+            () => writeln!(text, "{key}: {}", json!(value.texts.join(","))),
+        };
+    }
+    text
+}

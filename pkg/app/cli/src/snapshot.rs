@@ -1,0 +1,277 @@
+//! `coracle snapshot`: over the API if the server runs, otherwise directly in its folder.
+
+mod drill;
+mod lines;
+mod source;
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+
+use anyhow::{Context as _, anyhow, bail};
+use apiserver::snapshots::PATH;
+use backup::folder::{self, Listed};
+use backup::keeper::snapshot_folder;
+use client::{Client, raw};
+use config::joining::AdminOptions;
+use config::snapshots::{Output, SnapshotArguments, SnapshotCommand, SnapshotFolderOptions};
+use futures::{Stream, StreamExt as _};
+use host::identity::node_name;
+use indicatif::{ProgressBar, ProgressStyle};
+use offsite::Bucket;
+use serde_json::{Value, json};
+
+use self::source::{Source, name_in, open_bucket};
+use crate::admin;
+use crate::restore::{Steps, format_time, restore_archive};
+
+pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
+    let snapshots = ServerSnapshots(arguments.folder);
+    match arguments.command {
+        SnapshotCommand::Save { name } => snapshots.save(&name).await,
+        SnapshotCommand::Ls { output, bucket } => snapshots.list(output, open_bucket(&bucket)?).await,
+        SnapshotCommand::Delete { names, bucket } => snapshots.delete(&names, open_bucket(&bucket)?).await,
+        SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
+            snapshots.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
+        }
+        SnapshotCommand::Restore(source) => {
+            let steps = Steps::begin();
+            let Source { path, archive, replaces } = source::read_and_warn(&source, &snapshots.folder()).await?;
+            restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
+        }
+        SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
+            let archive = source::read_and_warn(&source, &snapshots.folder()).await?.archive;
+            let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
+            let export = export::export(&archive.state, keys, namespace.as_deref())?;
+            export.notes.iter().for_each(|note| eprintln!("note: {note}"));
+            print!("{}", export.yaml);
+            Ok(())
+        }
+        SnapshotCommand::Drill(options) => drill::run(options, &snapshots.folder()).await,
+        SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
+        SnapshotCommand::Choose { line, bucket } => lines::choose(&source::require_bucket(&bucket)?, line).await,
+        SnapshotCommand::Keygen { file } => source::create_key(&file),
+    }
+}
+
+/// Where the snapshots of this machine's server are.
+struct ServerSnapshots(SnapshotFolderOptions);
+
+impl ServerSnapshots {
+    fn folder(&self) -> PathBuf {
+        snapshot_folder(&self.0.data_dir, self.0.snapshot_dir.as_deref())
+    }
+
+    /// A client for the server, or `None` without a kubeconfig.
+    async fn client(&self) -> anyhow::Result<Option<Client>> {
+        let admin = AdminOptions { config: None, kubeconfig: self.0.kubeconfig.clone() };
+        if !admin.kubeconfig.exists() {
+            return Ok(None);
+        }
+        admin::connect(&admin).await.map(Some)
+    }
+
+    /// Sends a request to the server. Returns `None` if no server answers, and an error if it refuses.
+    async fn request(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Option<Value>> {
+        let Some(client) = self.client().await? else { return Ok(None) };
+        none_if_unreachable(raw::send(&client, method, path, body).await)
+    }
+
+    /// The snapshot folder of a stopped server.
+    fn offline_folder(&self) -> anyhow::Result<PathBuf> {
+        let folder = self.folder();
+        if !folder.exists() {
+            let kubeconfig = self.0.kubeconfig.display();
+            bail!("no server answers (--kubeconfig {kubeconfig}), and there is no {}", folder.display());
+        }
+        eprintln!("No server answers; using the folder {}.", folder.display());
+        Ok(folder)
+    }
+
+    async fn save(&self, name: &str) -> anyhow::Result<()> {
+        let lines = match self.client().await? {
+            Some(client) => none_if_unreachable(raw::post_for_lines(&client, PATH, &json!({ "name": name })).await)?,
+            None => None,
+        };
+        let Some(lines) = lines else {
+            bail!(
+                "no server answers (--kubeconfig {}), and only a running server saves snapshots; while it is stopped, copy {} instead",
+                self.0.kubeconfig.display(),
+                self.0.data_dir.join("server").display()
+            );
+        };
+        let (bar, lines) = (progress_bar(), pin!(lines));
+        let answer = tokio::select! {
+            answer = follow(lines, &bar) => answer?,
+            // The server cancels the snapshot when this process disconnects.
+            _ = tokio::signal::ctrl_c() => bail!("cancelled: no snapshot was saved"),
+        };
+        if let Some(warning) = answer["warning"].as_str() {
+            eprintln!("warning: {warning}");
+        }
+        let folder = answer["folder"].as_str().unwrap_or_default();
+        for saved in listed(&answer)? {
+            let path = Path::new(folder).join(&saved.name);
+            println!(
+                "{} saved: {} objects at revision {}",
+                path.display(),
+                saved.header.objects,
+                saved.header.revision
+            );
+        }
+        if let Some(location) = answer["uploaded"].as_str() {
+            println!("{location} uploaded and read back");
+        }
+        Ok(())
+    }
+
+    async fn list(&self, output: Output, bucket: Option<Bucket>) -> anyhow::Result<()> {
+        let mut all = match self.request("GET", PATH, &Value::Null).await? {
+            Some(answer) => listed(&answer)?,
+            // A new machine has only the bucket.
+            None if bucket.is_some() && !self.folder().exists() => Vec::new(),
+            None => folder::list(&self.offline_folder()?)?,
+        };
+        let in_bucket = async || {
+            let Some(bucket) = &bucket else { return Ok(Vec::new()) };
+            let located = |one: Listed| Listed { name: bucket.location(&one.name), ..one };
+            bucket.snapshots().await.map(|all| all.into_iter().map(located).collect())
+        };
+        // The local ones are shown in any case.
+        let outcome = in_bucket().await.map(|more| all.extend(more));
+        match output {
+            Output::Table => print!("{}", table(&all)),
+            Output::Json => println!("{}", serde_json::to_string_pretty(&all)?),
+        }
+        Ok(outcome?)
+    }
+
+    async fn delete(&self, names: &[String], bucket: Option<Bucket>) -> anyhow::Result<()> {
+        for name in names {
+            if let Some((bucket, inside)) = name_in(bucket.as_ref(), name)? {
+                bucket.delete_snapshot(inside).await?;
+                println!("snapshot {name:?} deleted");
+                continue;
+            }
+            folder::check_name(name)?;
+            if self.request("DELETE", &format!("{PATH}/{name}"), &Value::Null).await?.is_none() {
+                folder::delete(&self.offline_folder()?, name)?;
+            }
+            println!("snapshot {name:?} deleted");
+        }
+        Ok(())
+    }
+
+    async fn prune(&self, name: &str, keep: usize, bucket: Option<Bucket>) -> anyhow::Result<()> {
+        let request = json!({ "name": name, "retention": keep });
+        let deleted: Vec<String> = match self.request("DELETE", PATH, &request).await? {
+            Some(answer) => serde_json::from_value(answer["deleted"].clone())?,
+            None => folder::prune(&self.offline_folder()?, name, &node_name(self.0.node_name.as_deref())?, keep)?,
+        };
+        deleted.iter().for_each(|name| println!("snapshot {name:?} deleted"));
+        let Some(bucket) = bucket else { return Ok(()) };
+        let (node, cluster) = match self.request("GET", PATH, &Value::Null).await? {
+            Some(answer) => (answer["node"].as_str().unwrap_or_default().to_owned(), answer["cluster"].as_u64()),
+            None => (node_name(self.0.node_name.as_deref())?, None),
+        };
+        for name in bucket.prune(cluster, name, &node, keep).await? {
+            println!("snapshot {:?} deleted", bucket.location(&name));
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` if no server answered, and an error if it refused.
+fn none_if_unreachable<T>(outcome: Result<T, kube::Error>) -> anyhow::Result<Option<T>> {
+    match outcome {
+        Ok(answer) => Ok(Some(answer)),
+        Err(kube::Error::Api(status)) => Err(anyhow!(status.message.clone())),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Shows the progress on a terminal.
+fn progress_bar() -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg:<9} {bar:32} {pos}/{len} objects, {elapsed}");
+    ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}
+
+/// Reads the response up to its last line, which has the outcome.
+async fn follow(
+    mut lines: impl Stream<Item = std::io::Result<Value>> + Unpin,
+    bar: &ProgressBar,
+) -> anyhow::Result<Value> {
+    while let Some(line) = lines.next().await {
+        let line =
+            line.context("the server disconnected; `coracle snapshot ls` shows whether the snapshot was saved")?;
+        if line["kind"] == "Status" {
+            bar.finish_and_clear();
+            bail!("{}", line["message"].as_str().unwrap_or("it failed for an unknown reason"));
+        }
+        let progress = &line["progress"];
+        let Some(objects) = progress["objects"].as_u64() else {
+            bar.finish_and_clear();
+            return Ok(line);
+        };
+        let at = |field: &str| progress[field].as_u64().unwrap_or(0);
+        let (what, done) = match at("written") {
+            _ if objects == 0 => ("waiting", 0),
+            written if written < objects => ("writing", written),
+            _ => ("checking", at("checked")),
+        };
+        bar.set_length(objects);
+        bar.set_position(done);
+        bar.set_message(what);
+    }
+    bail!("the server stopped before the snapshot was saved")
+}
+
+fn listed(answer: &Value) -> anyhow::Result<Vec<Listed>> {
+    Ok(serde_json::from_value(answer["snapshots"].clone())?)
+}
+
+fn table(all: &[Listed]) -> String {
+    let width = all.iter().map(|listed| listed.name.len()).max().unwrap_or(0).max(24);
+    let mut table = format!("{:<width$} {:>12} {:<20} REVISION\n", "NAME", "SIZE", "CREATED");
+    for Listed { name, size, header, problem } in all {
+        let revision = problem.clone().unwrap_or_else(|| header.revision.to_string());
+        // Writing to a String cannot fail.
+        let _ = writeln!(table, "{name:<width$} {size:>12} {:<20} {revision}", format_time(header.created));
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use backup::Header;
+
+    use super::*;
+
+    #[test]
+    fn each_snapshot_has_a_row() {
+        let header = Header { created: 1_800_000_000, revision: 42, ..Header::default() };
+        let good = Listed { name: "on-demand-n-1800000000".into(), size: 4096, header, problem: None };
+        let bad = Listed { problem: Some("it is damaged at byte 20".into()), ..good.clone() };
+        let rows: Vec<String> =
+            table(&[good, bad]).lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        assert_eq!(rows[0], "NAME SIZE CREATED REVISION");
+        assert_eq!(rows[1], "on-demand-n-1800000000 4096 2027-01-15T08:00:00Z 42");
+        assert!(rows[2].ends_with("it is damaged at byte 20"), "{rows:?}");
+    }
+
+    #[tokio::test]
+    async fn the_last_line_has_the_outcome() {
+        let progress = json!({ "progress": { "objects": 5, "written": 5, "checked": 2 } });
+        let outcome = async |last: Option<Value>| {
+            let lines = [Some(progress.clone()), Some(progress.clone()), last].into_iter().flatten().map(Ok);
+            let bar = ProgressBar::hidden();
+            let outcome = follow(futures::stream::iter(lines), &bar).await;
+            assert_eq!((bar.length(), bar.message()), (Some(5), "checking".to_owned()));
+            outcome.map_err(|error| error.to_string())
+        };
+        assert_eq!(outcome(Some(json!({ "snapshots": [] }))).await, Ok(json!({ "snapshots": [] })));
+        let refused = json!({ "kind": "Status", "message": "no space left" });
+        assert_eq!(outcome(Some(refused)).await, Err("no space left".to_owned()));
+        assert_eq!(outcome(None).await, Err("the server stopped before the snapshot was saved".to_owned()));
+    }
+}

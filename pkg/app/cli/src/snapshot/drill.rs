@@ -1,0 +1,119 @@
+//! `coracle snapshot drill`: a restore into a scratch folder. It only reads from the bucket, and starts no server.
+
+use std::path::Path;
+use std::pin::pin;
+
+use anyhow::{Context as _, bail};
+use component_base::clock::{Clock as _, SystemClock};
+use config::offsite::Moment;
+use config::snapshots::{DrillOptions, Output};
+use host::service;
+use offsite::lines::Id;
+use offsite::moment::Findings;
+use serde::Serialize;
+
+use super::source::{self, Source};
+use crate::restore::format_time;
+
+/// The result of a drill. Numbers are zero, and texts null, if nothing could be restored.
+#[derive(Default, Serialize)]
+struct Report {
+    /// Whether the same restore would succeed.
+    ok: bool,
+    /// The last revision of the backed-up cluster that the result contains.
+    revision: u64,
+    time: Option<String>,
+    objects: usize,
+    line: Option<Id>,
+    problems: Vec<String>,
+    /// Damage that makes no difference to this restore.
+    notes: Vec<String>,
+    #[serde(skip)]
+    age_seconds: u64,
+}
+
+/// `folder` has this machine's snapshots, which count only if no bucket is set.
+pub async fn run(options: DrillOptions, folder: &Path) -> anyhow::Result<()> {
+    options.keep.as_deref().map(backup::drill::check_unused).transpose()?;
+    let mut report = Report::default();
+    let outcome = drill(&options, folder, &mut report).await;
+    report.ok = outcome.is_ok();
+    if options.output == Output::Json {
+        report.problems.extend(outcome.as_ref().err().map(|error| format!("{error:#}")));
+        println!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        print(&report, options.keep.as_deref());
+    }
+    outcome.context("a restore would fail")
+}
+
+async fn drill(options: &DrillOptions, folder: &Path, report: &mut Report) -> anyhow::Result<()> {
+    let (mut wanted, mut findings) = (options.source.clone(), Findings::default());
+    let folder = (!wanted.bucket.etcd_s3).then_some(folder);
+    let (mut found, mut outcome) = (source::read(&wanted, folder, &mut findings).await, Ok(()));
+    // The restore would fail, but the administrator also needs to know how much is left.
+    if let Some(&offsite::Error::Incomplete { last, .. }) = found.as_ref().err().and_then(|error| error.downcast_ref())
+    {
+        wanted.to = Some(Moment(Some(last)));
+        outcome = found.map(drop);
+        found = source::read(&wanted, folder, &mut Findings::default()).await;
+    }
+    (report.problems, report.notes) = (findings.problems, findings.notes);
+    let checked = match found {
+        Ok(found) => restore_and_check(found, options, report).await,
+        Err(error) => Err(error),
+    };
+    outcome.and(checked)
+}
+
+async fn restore_and_check(found: Source, options: &DrillOptions, report: &mut Report) -> anyhow::Result<()> {
+    let Source { path, archive, replaces } = found;
+    let (header, now) = (archive.header.clone(), SystemClock.wall().as_secs());
+    let keys = pki::KeySet::secret_keys_in(&archive.files, options.secrets_encryption_key_file.as_deref())?;
+    // The scratch folder has the cluster's keys, so a signal waits until it is removed.
+    let mut signal = pin!(service::wait_for_signal());
+    if futures::poll!(&mut signal).is_ready() {
+        bail!("cancelled");
+    }
+    let kept = options.keep.clone();
+    let work = move || {
+        let restore = |folder: &Path| backup::drill::restore_and_open((&path, archive), replaces, folder, now);
+        let state = match kept {
+            Some(folder) => restore(&folder)?,
+            None => restore(tempfile::tempdir().context("cannot create a scratch folder (TMPDIR)")?.path())?,
+        };
+        anyhow::Ok((backup::lineage::count_objects(&state), export::unreadable(&state, keys)))
+    };
+    let (objects, unreadable) = tokio::task::spawn_blocking(work).await??;
+    if futures::poll!(signal).is_ready() {
+        bail!("cancelled");
+    }
+    report.revision = header.revision;
+    report.time = Some(format_time(header.created));
+    report.objects = objects;
+    report.line = header.cluster.map(Id);
+    report.age_seconds = now.saturating_sub(header.created);
+    let Some(first) = unreadable.first() else { return Ok(()) };
+    bail!(
+        "{} objects cannot be decrypted or parsed, such as {first}; if the servers have --secrets-encryption-key-file, give it here too",
+        unreadable.len()
+    )
+}
+
+fn print(report: &Report, kept: Option<&Path>) {
+    report.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
+    report.notes.iter().for_each(|note| eprintln!("note: {note}"));
+    let Report { revision, objects, time: Some(time), .. } = report else { return };
+    let age = jiff::SignedDuration::from_secs(report.age_seconds.cast_signed());
+    let result = format!("{objects} objects at revision {revision}: the state of {time}, {age:#} ago");
+    if report.ok {
+        println!("Restored {result}.");
+        println!("The store opens, all objects parse, and all Secrets decrypt. A restore would work.");
+    } else {
+        println!("The drill failed. It could read {result}.");
+    }
+    if let Some(folder) = kept {
+        println!("The data is in {}. It has the cluster's keys.", folder.display());
+        println!("Start a server on it only without the etcd-s3 settings, or it begins a second line in the bucket.");
+    }
+}

@@ -1,0 +1,107 @@
+//! Finds and reads a snapshot: in a file, in the server's folder, or in the bucket.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use backup::lineage::Replaced;
+use backup::{Archive, restore};
+use component_base::proxy::Proxies;
+use config::offsite::{BucketOptions, Moment, SourceOptions};
+use indicatif::ProgressBar;
+use offsite::moment::{self, Fetched, Findings, Wanted};
+use offsite::{Bucket, RecoveryKey, without_ending};
+
+const NO_BUCKET: &str = "no bucket is set: give --etcd-s3 and its flags, or a --config with them";
+
+pub fn open_bucket(options: &BucketOptions) -> anyhow::Result<Option<Bucket>> {
+    if options.etcd_s3 {
+        Proxies::read(|name| std::env::var(name).ok(), &[]).install();
+    }
+    options.open()
+}
+
+pub fn require_bucket(options: &BucketOptions) -> anyhow::Result<Bucket> {
+    open_bucket(options)?.context(NO_BUCKET)
+}
+
+/// The name within the bucket, if `name` is a location such as `coracle snapshot ls` prints.
+pub fn name_in<'a>(bucket: Option<&'a Bucket>, name: &'a str) -> anyhow::Result<Option<(&'a Bucket, &'a str)>> {
+    let Some((_, inside)) = name.rsplit_once('/').filter(|_| name.starts_with("s3://")) else { return Ok(None) };
+    let bucket = bucket.context(NO_BUCKET)?;
+    if bucket.location(inside) != name {
+        bail!("{name} is not in {}, which the settings name", bucket.location(""));
+    }
+    Ok(Some((bucket, without_ending(inside))))
+}
+
+/// A checked snapshot.
+pub struct Source {
+    /// Its location, for messages.
+    pub path: PathBuf,
+    pub archive: Archive,
+    /// The lines in the bucket from which a restore takes over. `None` leaves it to the restored server to look.
+    pub replaces: Option<Vec<Replaced>>,
+}
+
+/// Prefers a local file to one of the same name in the bucket, and prints the damage that it meets.
+pub async fn read_and_warn(source: &SourceOptions, folder: &Path) -> anyhow::Result<Source> {
+    let mut findings = Findings::default();
+    let outcome = read(source, Some(folder), &mut findings).await;
+    findings.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
+    findings.notes.iter().for_each(|note| eprintln!("note: {note}"));
+    outcome
+}
+
+/// Without the `folder` of local snapshots, a plain name means the bucket's snapshot.
+pub async fn read(source: &SourceOptions, folder: Option<&Path>, findings: &mut Findings) -> anyhow::Result<Source> {
+    let Some(file) = &source.file else { return read_moment(source, findings).await };
+    let name = file.to_string_lossy();
+    let local = folder.and_then(|folder| [file.clone(), folder.join(file)].into_iter().find(|path| path.exists()));
+    let bucket = if local.is_some() { None } else { open_bucket(&source.bucket)? };
+    let plain = bucket.as_ref().filter(|_| !name.contains('/')).map(|bucket| (bucket, without_ending(&name)));
+    if let Some((bucket, name)) = name_in(bucket.as_ref(), &name)?.or(plain) {
+        let key = source.recovery_key()?;
+        let archive = bucket.fetch(name, &key).await?;
+        // A key that may read but not list is enough for a snapshot by name.
+        let survey = bucket.survey_with(Some(&key)).await.ok();
+        let replaces = survey.map(|survey| survey.replaced_by_restore_of(&archive.header));
+        return Ok(Source { path: bucket.location(name).into(), archive, replaces });
+    }
+    let path = local.unwrap_or_else(|| file.clone());
+    Ok(Source { archive: read_file(source, &path)?, path, replaces: None })
+}
+
+async fn read_moment(source: &SourceOptions, findings: &mut Findings) -> anyhow::Result<Source> {
+    let (bucket, bar) = (require_bucket(&source.bucket)?, ProgressBar::new(0));
+    let progress = |done: usize, all: usize| {
+        bar.set_length(all as u64);
+        bar.set_position(done as u64);
+    };
+    let wanted = Wanted { time: source.to.and_then(|Moment(time)| time), line: source.line };
+    let fetched = moment::fetch(&bucket, &source.recovery_key()?, wanted, findings, progress).await;
+    bar.finish_and_clear();
+    let Fetched { archive, replaces } = fetched?;
+    Ok(Source { path: bucket.location("").into(), archive, replaces: Some(replaces) })
+}
+
+/// The file may be a download from the bucket, which is still encrypted.
+fn read_file(source: &SourceOptions, path: &Path) -> anyhow::Result<Archive> {
+    let mut start = [0; 32];
+    // A pipe can be read only once.
+    let is_read = path.is_file() && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok();
+    if !is_read || !RecoveryKey::is_needed_for(&start) {
+        return Ok(restore::open(path)?);
+    }
+    let encrypted = std::fs::read(path).with_context(|| path.display().to_string())?;
+    Ok(source.recovery_key()?.open_snapshot(path.display().to_string(), &encrypted)?)
+}
+
+/// Never replaces a file: its key may be the only one for existing backups.
+pub fn create_key(file: &Path) -> anyhow::Result<()> {
+    let (secret, public) = RecoveryKey::generate();
+    crate::create_private(file, &secret)?;
+    eprintln!("Keep {} away from the servers; nothing else opens the backups. The servers need:", file.display());
+    println!("snapshot-recipient: {public}");
+    Ok(())
+}

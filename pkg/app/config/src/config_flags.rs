@@ -1,0 +1,144 @@
+//! Turns settings into flags, and decides which counts if several name the same.
+
+use std::fmt;
+use std::path::Path;
+
+use clap::ArgAction::Append;
+use clap::{Arg, Command};
+
+use crate::config_keys;
+use crate::config_sources::Settings;
+use crate::config_values::Setting;
+use crate::k3s::{self, Translation};
+
+/// The keys that commands for administrators use, each with its flag there.
+const PLACES: [(&str, &str); 9] = [
+    ("secrets-encryption-key-file", "secrets-encryption-key-file"),
+    ("container-runtime-endpoint", "container-runtime-endpoint"),
+    ("data-dir", "data-dir"),
+    ("snapshot-dir", "snapshot-dir"),
+    ("etcd-snapshot-dir", "snapshot-dir"),
+    ("node-name", "node-name"),
+    ("run-dir", "run-dir"),
+    ("kubeconfig", "kubeconfig"),
+    ("write-kubeconfig", "kubeconfig"),
+];
+
+/// Everything that is wrong with the settings.
+#[derive(Debug)]
+pub struct Problems {
+    pub(crate) all: Vec<String>,
+    /// Only flags or values are wrong, and no key.
+    pub is_usage: bool,
+}
+
+impl fmt::Display for Problems {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.all[..] {
+            [one] => out.write_str(one),
+            all => write!(out, "{} problems in the settings:\n  {}", all.len(), all.join("\n  ")),
+        }
+    }
+}
+
+impl std::error::Error for Problems {}
+
+/// The flags that the settings add to a command line.
+pub struct Flags<'a> {
+    command: &'a Command,
+    /// The flags on the command line.
+    taken: Vec<String>,
+    /// (precedence, flag, values, their place for messages)
+    assigned: Vec<(u8, &'a Arg, Vec<String>, String)>,
+    notes: Vec<(String, &'static str)>,
+    problems: Problems,
+}
+
+impl<'a> Flags<'a> {
+    pub fn new(command: &'a Command, taken: Vec<String>) -> Self {
+        Self {
+            command,
+            taken,
+            assigned: Vec::new(),
+            notes: Vec::new(),
+            problems: Problems { all: Vec::new(), is_usage: true },
+        }
+    }
+
+    pub fn refuse(&mut self, problem: String, is_usage: bool) {
+        self.problems.all.push(problem);
+        self.problems.is_usage &= is_usage;
+    }
+
+    /// Keys of servers and agents are both valid, so that one file can describe every machine of a cluster.
+    fn assign(&mut self, precedence: u8, flag: &str, values: &[String], place: String) {
+        let own = self.command.get_arguments().find(|own| own.get_long() == Some(flag));
+        self.assigned.extend(own.filter(|_| !values.is_empty()).map(|own| (precedence, own, values.to_vec(), place)));
+    }
+
+    pub fn add_places(&mut self, settings: &Settings) {
+        let of_bucket = settings.keys().map(String::as_str).filter(|key| key.starts_with("etcd-s3"));
+        for (key, flag) in PLACES.into_iter().rev().chain(of_bucket.map(|key| (key, key))) {
+            if let Some((Setting::Texts(values), file)) = settings.get(key) {
+                self.assign(1, flag, values, file.display().to_string());
+            }
+        }
+    }
+
+    /// From weakest to strongest: a KubeletConfiguration, Coracle's keys, other keys, other flags, Coracle's flags.
+    pub fn add_all(&mut self, settings: &Settings, foreign: &[(&k3s::table::Row, Vec<String>)]) {
+        for (key, (setting, file)) in settings {
+            let Setting::Texts(values) = setting else { continue };
+            match k3s::table::foreign(key) {
+                _ if self.taken.contains(key) && !key.ends_with("-arg") => {}
+                Some(row) => self.translate(2, row, values, Some(file)),
+                None => self.assign(1, key, values, file.display().to_string()),
+            }
+        }
+        foreign.iter().for_each(|(row, values)| self.translate(3, row, values, None));
+        self.taken.retain(|flag| k3s::table::foreign(flag).is_none());
+    }
+
+    fn translate(&mut self, precedence: u8, row: &k3s::table::Row, values: &[String], file: Option<&Path>) {
+        let mut translation = Translation::default();
+        translation.add(row, values, self.command.get_name() == "agent");
+        let place = |text: &str| file.map_or_else(|| text.to_owned(), |file| format!("{}: {text}", file.display()));
+        for one in translation.assignments {
+            self.assign(if one.is_of_file { 0 } else { precedence }, one.flag, &one.values, place(&one.source));
+        }
+        translation.problems.iter().for_each(|problem| self.refuse(place(problem), file.is_none()));
+        self.notes.extend(translation.notes);
+    }
+
+    /// The values of a list add up; of any other flag, the strongest counts.
+    /// Values with a problem are left out.
+    pub fn arguments(&mut self) -> (Vec<String>, Problems) {
+        let mut assigned = std::mem::take(&mut self.assigned);
+        assigned.sort_by_key(|(precedence, flag, ..)| (flag.get_long(), *precedence));
+        let mut all = Vec::new();
+        for (at, (_, flag, values, place)) in assigned.iter().enumerate() {
+            let (name, repeats) = (flag.get_long().unwrap_or_default(), matches!(flag.get_action(), Append));
+            let is_overridden =
+                assigned.get(at + 1).is_some_and(|next| next.1 == *flag) || self.taken.iter().any(|one| one == name);
+            if is_overridden && !repeats {
+                continue;
+            }
+            // Some flags take several values in one text.
+            for value in if repeats { values.clone() } else { vec![values.join(",")] } {
+                let (argument, is_switch) = (format!("--{name}={value}"), !flag.get_action().takes_values());
+                match config_keys::objection(flag, &argument).filter(|_| !is_switch || k3s::boolean(&value).is_none()) {
+                    Some(objection) => self.refuse(format!("{place}: {objection}"), true),
+                    None => all.push(argument),
+                }
+            }
+        }
+        let problems = Problems { all: std::mem::take(&mut self.problems.all), ..self.problems };
+        (all, problems)
+    }
+
+    pub fn notes(mut self) -> Vec<String> {
+        self.notes.sort();
+        self.notes.dedup();
+        self.notes.iter().map(|(setting, why)| format!("the setting {setting} has no meaning here. {why}")).collect()
+    }
+}

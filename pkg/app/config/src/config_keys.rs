@@ -1,0 +1,90 @@
+//! Checks the keys and values of a configuration file, so that all of its problems can be reported together.
+
+use clap::builder::Resettable::Reset;
+use clap::{Arg, Command};
+
+use crate::k3s;
+use crate::k3s::table::Rule;
+
+/// The commands whose flags are valid keys.
+const COMMANDS: [&str; 3] = ["server", "agent", "snapshot"];
+
+/// Says that a key is neither a flag of any command nor a setting of k3s, and suggests the most similar one.
+pub fn unknown(cli: &Command, key: &str) -> Option<String> {
+    let flags = COMMANDS.iter().filter_map(|command| cli.find_subcommand(command)).flat_map(Command::get_arguments);
+    let foreign = k3s::table::ROWS.iter().filter(|row| row.component == k3s::table::K3S).map(|row| row.name);
+    let names: Vec<&str> =
+        flags.filter_map(Arg::get_long).chain(foreign).filter(|name| !["config", "help"].contains(name)).collect();
+    if names.contains(&key) {
+        return None;
+    }
+    Some(match names.iter().min_by_key(|name| distance(name, key)).filter(|name| distance(name, key) <= 4) {
+        Some(name) => format!("unknown key {key:?}; did you mean {name:?}?"),
+        None => format!("unknown key {key:?}; `coracle server --help` and `coracle agent --help` list all keys"),
+    })
+}
+
+/// Whether a role, `server` or `agent`, has a use for a key. A key that it refuses counts, so that the refusal is seen.
+pub fn is_read_by(cli: &Command, role: &str, key: &str) -> bool {
+    let flags = || cli.find_subcommand(role).into_iter().flat_map(Command::get_arguments);
+    let has = |name: &str| flags().any(|flag| flag.get_long() == Some(name));
+    match k3s::table::foreign(key).map(|row| row.rule) {
+        // The commands for administrators run on servers, and read further keys.
+        _ if role == "server" => true,
+        None => has(key),
+        Some(Rule::Flag(flag)) => has(flag),
+        Some(Rule::Arguments(component)) => k3s::runs_on_agents(component),
+        Some(Rule::NoMeaning) => false,
+        Some(_) => true,
+    }
+}
+
+/// The flag without its variable, and without its relations to other flags.
+pub(crate) fn alone(flag: &Arg) -> Arg {
+    flag.clone().required(false).global(false).env(Reset).requires(Reset).conflicts_with(Reset).group(Reset)
+}
+
+/// The parser's objection to one argument for this flag, whatever the other flags are.
+pub fn objection(flag: &Arg, argument: &str) -> Option<String> {
+    let error = Command::new("coracle").arg(alone(flag)).try_get_matches_from(["coracle", argument]).err()?.to_string();
+    let lines: Vec<&str> =
+        error.trim_start_matches("error: ").lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+    Some(lines.join(" "))
+}
+
+/// The Levenshtein distance.
+fn distance(a: &str, b: &str) -> usize {
+    let b: Vec<char> = b.chars().collect();
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, x) in a.chars().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = i + 1;
+        for (j, y) in b.iter().enumerate() {
+            let substituted = diagonal + usize::from(x != *y);
+            diagonal = row[j + 1];
+            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
+        }
+    }
+    row[b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn an_agent_reads_no_key_of_servers() {
+        let cli = crate::Cli::command();
+        for key in
+            ["etcd-s3-secret-key", "agent-token", "cluster-cidr", "etcd-snapshot-dir", "kube-apiserver-arg", "etcd-arg"]
+        {
+            assert!(is_read_by(&cli, "server", key) && !is_read_by(&cli, "agent", key), "{key}");
+        }
+        for key in ["data-dir", "max-pods", "disable", "disable-kube-proxy", "flannel-backend", "kubelet-arg", "debug"]
+        {
+            assert!(is_read_by(&cli, "agent", key), "{key}");
+        }
+    }
+}

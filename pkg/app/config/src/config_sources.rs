@@ -1,0 +1,93 @@
+//! Finds the configuration file and its drop-ins, and merges their keys.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+
+use crate::config_values::{self, Setting};
+
+const DEFAULT_PATH: &str = "/etc/coracle/config.yaml";
+pub const VARIABLE: &str = "CORACLE_CONFIG_FILE";
+
+/// Values by key, each with the last file that has it.
+pub type Settings = BTreeMap<String, (Setting, PathBuf)>;
+
+/// The path of the file, and whether the user has named it.
+pub fn config_path(arguments: &[OsString]) -> (PathBuf, bool) {
+    config_path_or(arguments, std::env::var_os(VARIABLE))
+}
+
+/// The same for a process with this value of [`VARIABLE`].
+pub fn config_path_or(arguments: &[OsString], variable: Option<OsString>) -> (PathBuf, bool) {
+    let texts: Vec<String> = arguments.iter().map(|a| a.to_string_lossy().into_owned()).collect();
+    for (index, text) in texts.iter().enumerate() {
+        if let Some(path) = text.strip_prefix("--config=") {
+            return (path.into(), true);
+        }
+        if (text == "--config" || text == "-c") && index + 1 < texts.len() {
+            return (texts[index + 1].clone().into(), true);
+        }
+    }
+    match variable {
+        Some(path) => (path.into(), true),
+        None => (DEFAULT_PATH.into(), false),
+    }
+}
+
+/// The configuration file and its drop-ins, in the order in which they apply.
+pub fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    if path.exists() {
+        found.push(path.to_owned());
+    } else if explicit {
+        bail!("--config {}: no such file", path.display());
+    }
+    if let Ok(entries) = std::fs::read_dir(drop_in_folder(path)) {
+        let mut drop_ins: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
+        drop_ins.retain(|p| is_drop_in(p));
+        drop_ins.sort();
+        found.extend(drop_ins);
+    }
+    Ok(found)
+}
+
+pub fn drop_in_folder(path: &Path) -> PathBuf {
+    let mut folder = path.as_os_str().to_owned();
+    folder.push(".d");
+    folder.into()
+}
+
+pub fn is_drop_in(file: &Path) -> bool {
+    file.extension().is_some_and(|end| end == "yaml" || end == "yml")
+}
+
+pub fn merged(files: &[PathBuf]) -> anyhow::Result<Settings> {
+    merge(files.iter().map(|file| (file, std::fs::File::open(file))))
+}
+
+/// Merges files that are given with their contents.
+pub fn merge<'a>(files: impl Iterator<Item = (&'a PathBuf, io::Result<impl io::Read>)>) -> anyhow::Result<Settings> {
+    let mut settings = Settings::new();
+    for (file, opened) in files {
+        let content = read(opened).with_context(|| file.display().to_string())?;
+        for (key, value) in content {
+            let (name, append) = match key.strip_suffix('+') {
+                Some(name) => (name.to_owned(), true),
+                None => (key, false),
+            };
+            let value = match (append, settings.remove(&name)) {
+                (true, Some((earlier, _))) => earlier.and(value),
+                _ => value,
+            };
+            settings.insert(name, (value, file.clone()));
+        }
+    }
+    Ok(settings)
+}
+
+fn read(opened: io::Result<impl io::Read>) -> anyhow::Result<BTreeMap<String, Setting>> {
+    config_values::parse(apimachinery::text::read_settings(opened?)?.as_bytes())
+}

@@ -1,0 +1,205 @@
+//! The values that a server or an agent ends up with. It uses the same code as a start, but opens no file that a setting names.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, bail};
+use clap::builder::Resettable::Reset;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
+
+use crate::config_sources::{self, Settings};
+use crate::files::ReadFiles;
+use crate::invocation::Invocation;
+use crate::unit::HOST_NAME;
+use crate::{Cli, config_file};
+
+/// The value of a flag.
+pub struct Value {
+    /// Empty if the flag has no value.
+    pub texts: Vec<String>,
+    pub is_list: bool,
+    pub is_secret: bool,
+}
+
+pub struct Effective {
+    pub values: BTreeMap<String, Value>,
+    /// What a start would refuse.
+    pub problems: Vec<String>,
+}
+
+impl Effective {
+    pub fn of(invocation: &Invocation, read: ReadFiles<'_>) -> anyhow::Result<Self> {
+        let mut cli = Cli::command();
+        cli.build();
+        let role = invocation.arguments.first().filter(|role| ["server", "agent"].contains(&role.as_str()));
+        let command =
+            role.and_then(|role| cli.find_subcommand(role)).context("give server or agent, and then its flags")?;
+        let line: Vec<OsString> =
+            ["coracle"].into_iter().chain(invocation.arguments.iter().map(String::as_str)).map(Into::into).collect();
+        let variable = invocation.environment.get(config_sources::VARIABLE).map(OsString::from);
+        let (path, is_named) = config_sources::config_path_or(&line, variable);
+        let path = invocation.folder.join(path);
+        let (line, problems) = config_file::with_usable_settings(&cli, line, &settings_in(&path, is_named, read)?);
+        let flags = || command.get_arguments().filter(|flag| flag.get_id() != "help");
+        let matches = Command::new("coracle").args(flags().map(unchecked)).try_get_matches_from(&line[1..]);
+        // The message names a flag, but no value.
+        let matches = matches.map_err(|error| {
+            anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+        })?;
+        let named = |flag: &Arg| Some((flag.get_long()?.to_owned(), value_of(flag, &matches, invocation)));
+        let mut effective = Self { values: flags().filter_map(named).collect(), problems };
+        effective.set_default("config", path.display().to_string());
+        if let Some((_, host)) = read(&[HOST_NAME.into()])?.first() {
+            effective.set_default("node-name", String::from_utf8_lossy(host).trim().to_lowercase());
+        }
+        Ok(effective)
+    }
+
+    fn set_default(&mut self, key: &str, text: String) {
+        if let Some(value) = self.values.get_mut(key).filter(|value| value.texts.is_empty()) {
+            value.texts.push(text);
+        }
+    }
+
+    /// The values of one key. Problems with other keys do not matter, so that a broken machine can be repaired or removed.
+    fn get(&self, key: &str) -> anyhow::Result<Option<&[String]>> {
+        let forms = [format!("\"{key}\""), format!("'--{key} "), format!("'--{key}'")];
+        if let Some(problem) = self.problems.iter().find(|problem| forms.iter().any(|form| problem.contains(form))) {
+            bail!("{problem}");
+        }
+        Ok(self.values.get(key).map(|value| &value.texts[..]))
+    }
+}
+
+/// The values of a key, on which all candidates that have the key must agree. `None` if none has it.
+pub fn agreed<'a>(candidates: &'a [Effective], key: &str) -> anyhow::Result<Option<&'a [String]>> {
+    let mut found = Vec::new();
+    for candidate in candidates {
+        found.extend(candidate.get(key)?);
+    }
+    found.dedup();
+    if found.len() > 1 {
+        bail!("cannot tell {key}: this machine has several services or processes, and they have different values");
+    }
+    Ok(found.pop())
+}
+
+fn settings_in(path: &Path, is_named: bool, read: ReadFiles<'_>) -> anyhow::Result<Settings> {
+    let folder = config_sources::drop_in_folder(path);
+    let mut files = read(&[path.to_owned(), folder.clone()])?;
+    files.retain(|(file, _)| file == path || (file.parent() == Some(&folder) && config_sources::is_drop_in(file)));
+    files.sort_by_key(|(file, _)| (file != path, file.clone()));
+    if is_named && files.first().is_none_or(|(file, _)| file != path) {
+        bail!("--config {}: no such file", path.display());
+    }
+    config_sources::merge(files.iter().map(|(file, bytes)| (file, Ok(&bytes[..]))))
+}
+
+/// The flag with any text as its value, and without its variable: that would be the one of this process.
+fn unchecked(flag: &Arg) -> Arg {
+    let alone = crate::config_keys::alone(flag).required_unless_present(Reset).overrides_with(Reset);
+    if flag.get_action().takes_values() { alone.value_parser(clap::value_parser!(String)) } else { alone }
+}
+
+fn value_of(flag: &Arg, matches: &ArgMatches, invocation: &Invocation) -> Value {
+    let id = flag.get_id().as_str();
+    let variable = flag.get_env().and_then(|name| invocation.environment.get(name.to_str()?));
+    let mut texts: Vec<String> = match variable.filter(|_| matches.value_source(id) != Some(ValueSource::CommandLine)) {
+        Some(text) => vec![text.clone()],
+        None => matches.get_raw(id).into_iter().flatten().map(|text| text.to_string_lossy().into_owned()).collect(),
+    };
+    let kind = flag.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str());
+    if ["DIR", "FILE"].contains(&kind) {
+        for text in texts.iter_mut().filter(|text| !text.is_empty()) {
+            *text = invocation.folder.join(&text).components().collect::<PathBuf>().display().to_string();
+        }
+    }
+    Value { texts, is_list: matches!(flag.get_action(), ArgAction::Append), is_secret: flag.is_hide_env_values_set() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::pretend;
+
+    const CONFIG: &str = "/etc/coracle/config.yaml";
+
+    fn effective(line: &str, variables: &[(&str, &str)], files: &[(&str, &str)]) -> anyhow::Result<Effective> {
+        let invocation = Invocation {
+            source: String::new(),
+            arguments: line.split(' ').map(str::to_owned).collect(),
+            environment: variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            folder: "/".into(),
+        };
+        Effective::of(&invocation, &pretend(files))
+    }
+
+    fn data_dir(line: &str, variables: &[(&str, &str)], files: &[(&str, &str)]) -> Option<String> {
+        Some(agreed(&[effective(line, variables, files).ok()?], "data-dir").ok()??.concat())
+    }
+
+    #[test]
+    fn every_form_of_yaml_gives_the_same_value() {
+        for text in [
+            "data-dir: /srv/c",
+            "\u{feff}data-dir: /srv/c",
+            "\"data-dir\": /srv/c",
+            "  data-dir: /srv/c",
+            "{\"data-dir\": \"/srv/c\"}",
+            "data-dir:\n  /srv/c",
+            "data-dir: /srv/c ",
+            "data-dir: >-\n  /srv/c\r\n",
+            "data-dir: srv//c/ # a comment",
+            "data-dir: /srv/c\nunknown-key-of-a-later-version: 1\nmax-pods: many\nscheduler-config: /missing",
+        ] {
+            for role in ["server", "agent"] {
+                assert_eq!(data_dir(role, &[], &[(CONFIG, text)]).as_deref(), Some("/srv/c"), "{role}: {text}");
+            }
+        }
+    }
+
+    #[test]
+    fn flags_win_over_drop_ins_over_the_file_over_variables() {
+        let variables = [("CORACLE_DATA_DIR", "/variable")];
+        let files = [
+            ("/etc/coracle/config.yaml.d/b.yml", "data-dir: /drop-in"),
+            ("/etc/coracle/config.yaml.d/a.yaml", "data-dir: /earlier"),
+            ("/etc/coracle/config.yaml.d/c.yaml.new", "data-dir: /ignored"),
+            (CONFIG, "data-dir: /file"),
+            ("/other.yaml", "data-dir: /other"),
+        ];
+        let found = [
+            data_dir("server", &[], &[]),
+            data_dir("server", &variables, &[]),
+            data_dir("server", &variables, &files[3..]),
+            data_dir("server", &variables, &files),
+            data_dir("server -d /flag", &variables, &files),
+            data_dir("agent --config /other.yaml", &[], &files),
+            data_dir("agent", &[("CORACLE_CONFIG_FILE", "/other.yaml")], &files),
+        ];
+        let expected = ["/var/lib/coracle", "/variable", "/file", "/drop-in", "/flag", "/other", "/other"];
+        assert_eq!(found, expected.map(|folder| Some(folder.to_owned())));
+    }
+
+    #[test]
+    fn a_value_in_doubt_is_not_replaced_by_the_default() {
+        for text in ["data-dir: [", "data-dir: {a: b}", "data_dir: /srv/c", "data-dir: ''"] {
+            assert_eq!(data_dir("server", &[], &[(CONFIG, text)]), None, "{text}");
+        }
+        assert_eq!(data_dir("server --config /missing", &[], &[]), None);
+        assert_eq!(data_dir("server --data-dri /srv/c", &[], &[]), None);
+        let two = ["server -d /a", "agent -d /b"].map(|line| effective(line, &[], &[]).expect("good flags"));
+        assert!(agreed(&two, "data-dir").is_err() && agreed(&two, "run-dir").is_ok());
+    }
+
+    #[test]
+    fn tokens_and_keys_are_secret() {
+        let values = effective("server", &[], &[]).expect("the defaults").values;
+        let secrets: Vec<&str> =
+            values.iter().filter(|(_, value)| value.is_secret).map(|(key, _)| key.as_str()).collect();
+        let sounds_secret = |key: &&str| ["token", "-key", "password"].iter().any(|end| key.ends_with(end));
+        assert_eq!(secrets, values.keys().map(String::as_str).filter(sounds_secret).collect::<Vec<_>>());
+    }
+}

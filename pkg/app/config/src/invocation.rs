@@ -1,0 +1,66 @@
+//! How this machine starts its server or agent: with which flags, variables and working folder.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Invocation {
+    /// For messages: a unit, a process or a command.
+    pub source: String,
+    /// The role, and then the flags.
+    pub arguments: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    pub folder: PathBuf,
+}
+
+/// The words after the program, if they run a server or an agent. Another program, such as `nice`, may come first.
+pub fn arguments_in(words: &[String]) -> Option<Vec<String>> {
+    let is_start =
+        |pair: &[String]| Path::new(&pair[0]).ends_with("coracle") && ["server", "agent"].contains(&&*pair[1]);
+    words.windows(2).position(is_start).map(|at| words[at + 1..].to_vec())
+}
+
+impl Invocation {
+    /// As if this process started it.
+    pub fn here(arguments: Vec<String>) -> anyhow::Result<Self> {
+        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+            name.into_string().ok().zip(value.into_string().ok())
+        };
+        Ok(Self {
+            source: format!("coracle {}", arguments.first().map_or("", String::as_str)),
+            arguments,
+            environment: std::env::vars_os().filter_map(text).collect(),
+            folder: std::env::current_dir().context("the working folder")?,
+        })
+    }
+
+    /// The servers and agents that run in our mount namespace; containers may run clusters, too.
+    pub fn running() -> Vec<Self> {
+        let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        processes.filter_map(|process| Self::of_process(&process.path())).collect()
+    }
+
+    fn of_process(process: &Path) -> Option<Self> {
+        let link = |name: &str| std::fs::read_link(process.join(name)).ok();
+        let words = |name: &str| {
+            let bytes = std::fs::read(process.join(name)).ok()?;
+            Some(String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect::<Vec<_>>())
+        };
+        link("ns/mnt")
+            .filter(|namespace| std::fs::read_link("/proc/self/ns/mnt").is_ok_and(|own| own == *namespace))?;
+        // Any user can start a process with such a name, and must not decide which folder root deletes.
+        let owner = |path: &Path| std::fs::metadata(path).ok().map(|found| std::os::unix::fs::MetadataExt::uid(&found));
+        owner(process).filter(|user| owner(Path::new("/proc/self")) == Some(*user))?;
+        let line = words("cmdline")?;
+        let arguments = arguments_in(&line).filter(|arguments| arguments.len() + 1 == line.len())?;
+        let pair = |word: &String| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Some(Self {
+            source: format!("process {}", process.file_name()?.display()),
+            arguments,
+            environment: words("environ")?.iter().filter_map(pair).collect(),
+            folder: link("cwd")?,
+        })
+    }
+}

@@ -1,0 +1,49 @@
+//! The commands for certificates and keys.
+
+use clap::{Args, Subcommand};
+
+use crate::joining::AdminOptions;
+
+#[derive(Debug, Args)]
+pub struct CertificateArguments {
+    #[command(subcommand)]
+    pub command: CertificateCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum CertificateCommand {
+    /// Show when the certificates of all servers expire; fails if one has less than 30 days left
+    Check(AdminOptions),
+    /// Give all servers and agents new certificates from the same authorities
+    Rotate(AdminOptions),
+    /// Replace all authorities and certificates. Afterwards, old kubeconfigs and join tokens no longer work
+    RotateCa {
+        #[command(flatten)]
+        admin: AdminOptions,
+        /// Go on without nodes that do not follow; they need a token to join again
+        #[arg(long)]
+        force: bool,
+    },
+    /// Refuse every copy of the administrator's kubeconfig, and write a new one on each server
+    RevokeAdmin(AdminOptions),
+    /// Sign ServiceAccount tokens with a new key; existing tokens stay valid
+    RotateServiceAccountKey(AdminOptions),
+    /// Refuse the ServiceAccount tokens of all earlier keys
+    RetireServiceAccountKeys(AdminOptions),
+}
+
+#[derive(Debug, Args)]
+pub struct SecretsArguments {
+    #[command(subcommand)]
+    pub command: SecretsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SecretsCommand {
+    /// Check that every server has all Secrets only with the current key; fails if one has not, or does not answer
+    Status(AdminOptions),
+    /// Encrypt the Secrets of a cluster that an earlier version has created
+    Enable(AdminOptions),
+    /// Encrypt all Secrets with a new key
+    RotateKeys(AdminOptions),
+}

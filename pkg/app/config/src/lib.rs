@@ -1,0 +1,420 @@
+//! Flags and configuration files. Names, defaults and meanings follow k3s where it has the same flag.
+//!
+//! It starts nothing. Start reading at [`Cli`], then [`config_file`]; [`effective`] finds the settings of a service.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+use families::PerFamily;
+use ipnet::IpNet;
+
+pub mod authentication;
+pub mod availability;
+pub mod cluster;
+pub mod config_file;
+mod config_flags;
+pub mod config_keys;
+mod config_sources;
+mod config_values;
+pub mod effective;
+pub mod files;
+pub mod images;
+pub mod invocation;
+pub mod joining;
+pub mod k3s;
+pub mod keys;
+pub mod log_filter;
+mod lost_nodes;
+pub mod manual;
+pub mod network;
+mod node;
+pub mod offsite;
+mod resources;
+pub mod scheduler;
+pub mod security;
+mod shared_settings;
+pub mod snapshots;
+pub mod store;
+mod trusted_proxies;
+pub mod unit;
+pub mod virtual_addresses;
+
+pub use joining::{AgentOptions, MemberOptions, TokenArguments};
+pub use network::NetworkOptions;
+pub use node::NodeOptions;
+pub use scheduler::SchedulerOptions;
+use snapshots::{ResetOptions, SnapshotArguments, SnapshotOptions};
+
+#[derive(Debug, Parser)]
+#[command(name = "coracle", version, about = "Lightweight Kubernetes in one binary", max_term_width = 100)]
+#[command(after_help = "To start a cluster with one node, run `coracle server`, then `coracle kubectl get nodes`.")]
+pub struct Cli {
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant)] // parsed once
+pub enum Command {
+    /// Run a server: the control plane and, unless --disable-agent is given, a node
+    Server(ServerOptions),
+    /// Run a worker node that joins existing servers
+    Agent(AgentOptions),
+    /// Install, change and upgrade all machines of a cluster from one file, over SSH
+    Cluster(cluster::ClusterArguments),
+    /// Show the cluster's servers and their health; fails unless all are ready
+    Status(store::StatusOptions),
+    /// Predict what the loss of each node would do to its workloads; exits with 3 if one would stay down
+    Availability(availability::AvailabilityOptions),
+    /// Show the health of the store, or check the files of a stopped server
+    Store(store::StoreArguments),
+    /// Create, list, delete and replace join tokens
+    Token(TokenArguments),
+    /// Check, replace and revoke certificates and the key of ServiceAccount tokens
+    Certificate(keys::CertificateArguments),
+    /// Encrypt Secrets in the store, and replace their key
+    SecretsEncrypt(keys::SecretsArguments),
+    /// Import and list the images of this node
+    Image(images::ImageArguments),
+    /// Save, list, delete, restore, test and export snapshots of the cluster
+    #[command(alias = "etcd-snapshot")]
+    Snapshot(SnapshotArguments),
+    /// Run only the scheduler, against any API server
+    Scheduler(SchedulerOptions),
+    /// Run only the controllers, against any API server
+    ControllerManager(ControllerOptions),
+    /// Run kubectl as the cluster's administrator
+    Kubectl(Passthrough),
+    /// Run crictl on the node's container runtime
+    Crictl(Passthrough),
+    /// Run containerd's ctr on the node's containers
+    Ctr(Passthrough),
+    /// Check whether this machine can run a node
+    CheckConfig(CheckOptions),
+    /// Print the settings of this machine's server or agent, from its flags, configuration files and variables
+    Settings(SettingsOptions),
+    /// Print a shell completion script
+    Completion {
+        /// bash, elvish, fish, powershell or zsh
+        shell: clap_complete::Shell,
+    },
+    /// Check a configuration file for `coracle cluster apply`
+    #[command(hide = true)]
+    CheckSettings {
+        /// The command that would read it
+        #[arg(value_parser = ["server", "agent"])]
+        role: String,
+        /// The configuration file
+        file: PathBuf,
+    },
+    /// Stop the pods of this node whose permits end; the node starts it
+    #[command(hide = true)]
+    Guard {
+        /// The guard's folder
+        folder: PathBuf,
+    },
+    /// Print the manual page docs/flags.md
+    #[command(hide = true)]
+    Flags {
+        /// Print docs/from-k3s.md instead
+        #[arg(long)]
+        k3s: bool,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, after_help = k3s::HELP)]
+pub struct ServerOptions {
+    #[command(subcommand)]
+    pub action: Option<joining::ServerAction>,
+    #[command(flatten)]
+    pub common: CommonOptions,
+    #[command(flatten)]
+    pub api: ApiOptions,
+    #[command(flatten)]
+    pub virtual_addresses: virtual_addresses::VirtualAddressOptions,
+    #[command(flatten)]
+    pub proxies_in_front: trusted_proxies::TrustedProxyOptions,
+    #[command(flatten)]
+    pub authentication: authentication::AuthenticationOptions,
+    #[command(flatten)]
+    pub authorization: security::AuthorizationOptions,
+    #[command(flatten)]
+    pub audit: security::AuditOptions,
+    #[command(flatten)]
+    pub encryption: security::EncryptionOptions,
+    #[command(flatten)]
+    pub network: NetworkOptions,
+    #[command(flatten)]
+    pub member: MemberOptions,
+    #[command(flatten)]
+    pub store: store::StoreOptions,
+    #[command(flatten)]
+    pub reset: ResetOptions,
+    #[command(flatten)]
+    pub snapshots: SnapshotOptions,
+    #[command(flatten)]
+    pub offsite: offsite::OffsiteOptions,
+    #[command(flatten)]
+    pub monitor: lost_nodes::MonitorOptions,
+    #[command(flatten)]
+    pub tolerations: lost_nodes::TolerationOptions,
+    #[command(flatten)]
+    pub node: NodeOptions,
+    /// Do not run a node in this process
+    #[arg(long, help_heading = "Parts")]
+    pub disable_agent: bool,
+    /// Run only the store, to give other servers a majority: no node, no scheduler, no controllers, and the API only on
+    /// 127.0.0.1
+    #[arg(long, requires = "server", conflicts_with = "non_voting", help_heading = "Parts")]
+    pub disable_apiserver: bool,
+    /// Do not run the scheduler in this process
+    #[arg(long, help_heading = "Parts")]
+    pub disable_scheduler: bool,
+    /// KubeSchedulerConfiguration file for the scheduler, the same on every server: profiles, plugins and their arguments,
+    /// extenders
+    #[arg(long, value_name = "FILE", value_parser = scheduler::read_for_server, help_heading = "Parts")]
+    pub scheduler_config: Option<Arc<::scheduler::Configuration>>,
+    /// Do not run the controllers in this process
+    #[arg(long, help_heading = "Parts")]
+    pub disable_controller_manager: bool,
+    /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
+    /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClass local-path),
+    /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
+    /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
+    /// one at once; use the same on every server)
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = PARTS, help_heading = "Parts")]
+    pub disable: Vec<String>,
+    /// Parts that agents leave out from their next start, whatever their own flags say: dns, network-policy, proxy
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "network-policy", "proxy"], help_heading = "Parts")]
+    pub disable_on_agents: Vec<String>,
+}
+
+impl ServerOptions {
+    /// The TCP ports that the parts of a server listen on, except those of the gateway.
+    pub fn tcp_ports(&self) -> impl Iterator<Item = u16> {
+        let always = [self.api.https_listen_port, self.member.peer_port, self.node.kubelet_port, proxy::HEALTH_PORT];
+        let for_metrics = [self.api.scheduler_port, self.api.controller_manager_port];
+        always.into_iter().chain(for_metrics).filter(|port| *port != 0)
+    }
+
+    /// Turns off all parts that a store-only server lacks, so that it can share a file with the others.
+    pub fn with_implied(mut self) -> Self {
+        if self.disable_apiserver {
+            (self.disable_agent, self.disable_scheduler, self.disable_controller_manager) = (true, true, true);
+            self.disable.push("ingress".to_owned());
+        }
+        self
+    }
+
+    /// The settings that clients depend on when they move to another server.
+    pub fn address_settings(&self) -> join::protocol::SharedSettings {
+        self.virtual_addresses.settings().into_iter().chain(self.proxies_in_front.settings()).collect()
+    }
+
+    /// The address on which the API listens.
+    pub fn api_address(&self) -> IpAddr {
+        if self.disable_apiserver { Ipv4Addr::LOCALHOST.into() } else { self.api.bind_address }
+    }
+}
+
+/// The values of `--disable`. Agents accept all, so that they can share a file with servers.
+const PARTS: [&str; 10] = [
+    "dns",
+    "ingress",
+    "local-storage",
+    "network-policy",
+    "offline-secrets",
+    "peer-checks",
+    "proxy",
+    "runtimes",
+    "servicelb",
+    "spare-pods",
+];
+
+#[derive(Clone, Debug, Args)]
+pub struct CommonOptions {
+    /// Configuration file; every flag is also a key in it [default: /etc/coracle/config.yaml if it exists]
+    #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
+    pub config: Option<PathBuf>,
+    /// Folder for all state
+    #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
+    pub data_dir: PathBuf,
+    /// Log level (info, debug) or filter, such as info,kubelet=debug
+    #[arg(long, value_name = "FILTER", env = "CORACLE_LOG_LEVEL", default_value = "info")]
+    pub log_level: String,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "API server")]
+pub struct ApiOptions {
+    /// IP address to listen on
+    #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
+    pub bind_address: IpAddr,
+    /// Port to listen on
+    #[arg(long, value_name = "PORT", default_value_t = 6443)]
+    pub https_listen_port: u16,
+    /// Port for the scheduler's metrics; 0 for none
+    #[arg(long, value_name = "PORT", default_value_t = 10259)]
+    pub scheduler_port: u16,
+    /// Port for the controllers' metrics; 0 for none
+    #[arg(long, value_name = "PORT", default_value_t = 10257)]
+    pub controller_manager_port: u16,
+    /// IP address at which pods and nodes reach this server [default: the node's address]
+    #[arg(long, value_name = "IP")]
+    pub advertise_address: Option<IpAddr>,
+    /// Additional host name or IP address for the serving certificate; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub tls_san: Vec<String>,
+    /// Path of the administrator's kubeconfig that the server writes
+    #[arg(
+        long,
+        short = 'o',
+        value_name = "FILE",
+        env = "CORACLE_KUBECONFIG_OUTPUT",
+        default_value = "/etc/coracle/coracle.yaml"
+    )]
+    pub write_kubeconfig: PathBuf,
+    /// File mode of that kubeconfig, in octal
+    #[arg(long, value_name = "MODE", default_value = "600", value_parser = parse_mode)]
+    pub write_kubeconfig_mode: u32,
+    /// Group of that kubeconfig, by its name in /etc/group or its number
+    #[arg(long, value_name = "GROUP", value_parser = parse_group)]
+    pub write_kubeconfig_group: Option<u32>,
+    /// Optional API version to serve, such as scheduling.k8s.io/v1beta1=true; may be repeated. Use the same on every server
+    #[arg(long, value_name = "VERSION=BOOL", value_delimiter = ',', value_parser = parse_api_version)]
+    pub runtime_config: Vec<(String, bool)>,
+}
+
+/// Flags of a component that runs as a separate process.
+#[derive(Clone, Debug, Args)]
+pub struct LoopOptions {
+    /// Kubeconfig with the API server's address and the credentials
+    #[arg(long, value_name = "FILE", env = "KUBECONFIG")]
+    pub kubeconfig: PathBuf,
+    /// Log level (info, debug) or filter, such as info,scheduler=debug
+    #[arg(long, value_name = "FILTER", default_value = "info")]
+    pub log_level: String,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct ControllerOptions {
+    #[command(flatten)]
+    pub run: LoopOptions,
+    /// IP range for pods; each node gets a /24 of it, or a /64 if it is IPv6. One range, or one of each family
+    #[arg(long, value_name = "CIDR", default_value = network::CLUSTER_CIDR)]
+    pub cluster_cidr: PerFamily<IpNet>,
+    /// CA certificates that pods trust for the API server [default: those in the kubeconfig]
+    #[arg(long, value_name = "FILE")]
+    pub root_ca_file: Option<PathBuf>,
+    /// Parts to leave out: spare-pods (a Deployment's pod on a lost node gets another one at once)
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["spare-pods"])]
+    pub disable: Vec<String>,
+    #[command(flatten)]
+    pub monitor: lost_nodes::MonitorOptions,
+}
+
+/// Arguments that are passed to another program unchanged.
+#[derive(Clone, Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct Passthrough {
+    /// Arguments for the program
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENTS")]
+    pub arguments: Vec<std::ffi::OsString>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct CheckOptions {
+    /// Configuration file of the server or agent; its data-dir and network settings count [default: /etc/coracle/config.yaml if it
+    /// exists]
+    #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
+    pub config: Option<PathBuf>,
+    /// Folder for all state
+    #[arg(long, short = 'd', value_name = "DIR", default_value = "/var/lib/coracle")]
+    pub data_dir: PathBuf,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct SettingsOptions {
+    /// Print only the value of this key, even a secret one; a list has a line for each item
+    #[arg(long, value_name = "KEY")]
+    pub get: Option<String>,
+    /// Print tokens and keys too
+    #[arg(long)]
+    pub show_secrets: bool,
+    /// server or agent with flags, as if started from this shell [default: the systemd service, or else the running process]
+    #[arg(trailing_var_arg = true, value_name = "COMMAND")]
+    pub command: Vec<String>,
+}
+
+/// Parses a duration in Go's notation.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let nanos = if text == "0" { Some(0) } else { apimachinery::duration::parse_go_duration(text) };
+    let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
+    nanos.map(Duration::from_nanos).ok_or_else(|| "not a duration such as 30m or 24h".to_owned())
+}
+
+/// `GROUP/VERSION`, with `=true` or `=false`.
+fn parse_api_version(text: &str) -> Result<(String, bool), String> {
+    let (version, wanted) = text.split_once('=').unwrap_or((text, "true"));
+    let mut known: Vec<String> = apis::optional().map(|(version, _)| version).collect();
+    known.dedup();
+    match (known.iter().any(|one| one == version), wanted) {
+        (true, "true") => Ok((version.to_owned(), true)),
+        (true, "false") => Ok((version.to_owned(), false)),
+        (true, other) => Err(format!("{other} is neither true nor false")),
+        (false, _) => Err(format!("{version} is not optional; {} are", known.join(" and "))),
+    }
+}
+
+fn parse_group(text: &str) -> Result<u32, String> {
+    let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
+    let listed = groups.lines().find_map(|line| line.strip_prefix(text)?.strip_prefix(':')?.split(':').nth(1));
+    listed.unwrap_or(text).parse().map_err(|_| "no such group in /etc/group".to_owned())
+}
+
+fn parse_mode(text: &str) -> Result<u32, String> {
+    match u32::from_str_radix(text, 8) {
+        Ok(mode) if mode <= 0o777 => Ok(mode),
+        _ => Err("not an octal file mode such as 600 or 644".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_flags_are_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn optional_versions_are_known() {
+        let cases = [
+            ("scheduling.k8s.io/v1beta1", Ok(true)),
+            ("scheduling.k8s.io/v1beta1=false", Ok(false)),
+            ("scheduling.k8s.io/v1beta1=1", Err("1 is neither true nor false")),
+            (
+                "apps/v2=true",
+                Err("apps/v2 is not optional; scheduling.k8s.io/v1beta1 and certificates.k8s.io/v1beta1 are"),
+            ),
+        ];
+        for (text, expected) in cases {
+            let found = parse_api_version(text).map(|(_, wanted)| wanted);
+            assert_eq!(found.as_ref().map_err(String::as_str), expected.as_ref().map_err(|why| *why), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_flag_is_an_error_with_a_suggestion() {
+        let error =
+            Cli::try_parse_from(["coracle", "server", "--cluster-cdir=10.0.0.0/8"]).expect_err("refused").to_string();
+        assert!(error.contains("--cluster-cidr"), "{error}");
+    }
+}

@@ -1,0 +1,105 @@
+//! Flags of the node, in a server or an agent.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use families::PerFamily;
+
+use crate::images::{ContainerdOptions, ImageOptions};
+use crate::lost_nodes::PermitOptions;
+use crate::parse_duration;
+use crate::resources::{ContainerOptions, ResourceOptions};
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Node")]
+pub struct NodeOptions {
+    /// Node name [default: the host name]
+    #[arg(long, value_name = "NAME", env = "CORACLE_NODE_NAME")]
+    pub node_name: Option<String>,
+    /// Node IP address; in dual-stack clusters one of each family, separated by a comma [default: the source address of
+    /// the default route or else of a network interface, for each family of the cluster]
+    #[arg(long, value_name = "IP")]
+    pub node_ip: Option<PerFamily<IpAddr>>,
+    /// External IP address for the node's status, and for the certificate of its API server; may be repeated
+    #[arg(long, value_name = "IP", value_delimiter = ',')]
+    pub node_external_ip: Vec<IpAddr>,
+    /// Internal DNS name for the node's status; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub node_internal_dns: Vec<String>,
+    /// External DNS name for the node's status, and for the certificate of its API server; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub node_external_dns: Vec<String>,
+    /// With external, the node is tainted until a cloud controller manager has initialised it
+    #[arg(long, value_name = "PROVIDER", value_parser = ["external"])]
+    pub cloud_provider: Option<String>,
+    /// The machine's ID at its cloud provider
+    #[arg(long, value_name = "ID")]
+    pub provider_id: Option<String>,
+    /// File with the resolvers for names outside the cluster [default: /etc/resolv.conf]
+    #[arg(long, value_name = "FILE")]
+    pub resolv_conf: Option<PathBuf>,
+    /// Label for the node at registration, KEY=VALUE; may be repeated
+    #[arg(long, value_name = "LABEL", value_delimiter = ',')]
+    pub node_label: Vec<String>,
+    /// Taint for the node at registration, KEY=VALUE:EFFECT; may be repeated
+    #[arg(long, value_name = "TAINT", value_delimiter = ',')]
+    pub node_taint: Vec<String>,
+    /// Socket of an existing CRI runtime [default: Coracle starts its own containerd]
+    #[arg(long, value_name = "SOCKET")]
+    pub container_runtime_endpoint: Option<String>,
+    /// Port of the kubelet API
+    #[arg(long, value_name = "PORT", default_value_t = 10250)]
+    pub kubelet_port: u16,
+    /// Folder with manifests of static pods
+    #[arg(long, value_name = "DIR")]
+    pub pod_manifest_path: Option<PathBuf>,
+    /// Pod network between nodes: vxlan, host-gw (all nodes on one link), or none to install another CNI plugin
+    /// [default: vxlan; agents use the servers' setting]
+    #[arg(long, value_name = "BACKEND", value_parser = ["vxlan", "host-gw", "none"])]
+    pub flannel_backend: Option<String>,
+    /// Network interface for traffic between nodes [default: the one with the node's address]
+    #[arg(long, value_name = "NAME")]
+    pub flannel_iface: Option<String>,
+    /// Time that pods get to stop when the machine shuts down, critical pods last; 0 disables this
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    pub shutdown_grace_period: Duration,
+    /// Part of --shutdown-grace-period that is reserved for critical pods
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
+    pub shutdown_grace_period_critical_pods: Duration,
+    /// Folder for sockets and other files that do not outlive a reboot
+    #[arg(long, value_name = "DIR", default_value = "/run/coracle")]
+    pub run_dir: PathBuf,
+    #[command(flatten)]
+    pub permits: PermitOptions,
+    #[command(flatten)]
+    pub resources: ResourceOptions,
+    #[command(flatten)]
+    pub containers: ContainerOptions,
+    #[command(flatten)]
+    pub images: ImageOptions,
+    #[command(flatten)]
+    pub containerd: ContainerdOptions,
+}
+
+impl NodeOptions {
+    /// The pod network between nodes.
+    pub fn flannel_backend(&self) -> &str {
+        self.flannel_backend.as_deref().unwrap_or("vxlan")
+    }
+
+    /// The time that pods get when the machine shuts down; `None` if that is disabled.
+    pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::Grace>, String> {
+        let (total, critical) = (self.shutdown_grace_period, self.shutdown_grace_period_critical_pods);
+        if total.is_zero() {
+            return Ok(None);
+        }
+        if critical > total {
+            return Err(format!(
+                "--shutdown-grace-period-critical-pods {critical:?} is a part of --shutdown-grace-period {total:?}, and longer"
+            ));
+        }
+        Ok(Some(kubelet::shutdown::Grace { total, critical }))
+    }
+}

@@ -1,0 +1,198 @@
+//! Flags for backups in an S3 bucket.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use apimachinery::text::read_settings;
+use clap::Args;
+use jiff::Timestamp;
+use offsite::lines::Id;
+use offsite::{Bucket, Lookup, Offsite, Recipient, RecoveryKey};
+
+use crate::parse_duration;
+
+/// The bucket, for servers and for `coracle snapshot`.
+#[derive(Clone, Args)]
+#[command(next_help_heading = "Backups off site")]
+pub struct BucketOptions {
+    /// Keep snapshots in an S3 bucket too
+    #[arg(long, alias = "s3")]
+    pub etcd_s3: bool,
+    /// Host and port of the S3 server
+    #[arg(long, alias = "s3-endpoint", value_name = "HOST", default_value = "s3.amazonaws.com")]
+    etcd_s3_endpoint: String,
+    /// CA certificates of that server, besides the system's
+    #[arg(long, alias = "s3-endpoint-ca", value_name = "FILE")]
+    etcd_s3_endpoint_ca: Option<PathBuf>,
+    /// Do not verify that server's certificate
+    #[arg(long, alias = "s3-skip-ssl-verify")]
+    etcd_s3_skip_ssl_verify: bool,
+    /// Use HTTP without TLS
+    #[arg(long, alias = "s3-insecure")]
+    etcd_s3_insecure: bool,
+    /// Name of the bucket
+    #[arg(long, alias = "s3-bucket", value_name = "NAME")]
+    etcd_s3_bucket: Option<String>,
+    /// Where requests name the bucket: dns (BUCKET.HOST), path (HOST/BUCKET), or auto, which is path except at Alibaba Cloud
+    #[arg(long, alias = "s3-bucket-lookup-type", value_name = "TYPE", default_value = "auto")]
+    etcd_s3_bucket_lookup_type: Lookup,
+    /// Folder in the bucket; each cluster needs its own
+    #[arg(long, alias = "s3-folder", value_name = "PATH")]
+    etcd_s3_folder: Option<String>,
+    /// Region of the bucket
+    #[arg(long, alias = "s3-region", value_name = "NAME", default_value = "us-east-1")]
+    etcd_s3_region: String,
+    /// Access key
+    #[arg(long, alias = "s3-access-key", value_name = "KEY", env = "AWS_ACCESS_KEY_ID", hide_env_values = true)]
+    etcd_s3_access_key: Option<String>,
+    /// Secret key
+    #[arg(long, alias = "s3-secret-key", value_name = "KEY", env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true)]
+    etcd_s3_secret_key: Option<String>,
+    /// Session token of temporary keys
+    #[arg(long, alias = "s3-session-token", value_name = "TOKEN", env = "AWS_SESSION_TOKEN", hide_env_values = true)]
+    etcd_s3_session_token: Option<String>,
+    /// Time limit of one transfer
+    #[arg(long, alias = "s3-timeout", value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
+    etcd_s3_timeout: Duration,
+}
+
+impl std::fmt::Debug for BucketOptions {
+    /// Omits the keys.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BucketOptions").field("bucket", &self.etcd_s3_bucket).finish_non_exhaustive()
+    }
+}
+
+impl BucketOptions {
+    /// `None` without `--etcd-s3`.
+    pub fn open(&self) -> anyhow::Result<Option<Bucket>> {
+        if !self.etcd_s3 {
+            return Ok(None);
+        }
+        let needed = |value: &Option<String>, flag: &str| {
+            value.clone().filter(|value| !value.is_empty()).with_context(|| format!("--etcd-s3 needs --etcd-s3-{flag}"))
+        };
+        let read =
+            |file: &PathBuf| std::fs::read(file).with_context(|| format!("--etcd-s3-endpoint-ca {}", file.display()));
+        let settings = offsite::Settings {
+            endpoint: self.etcd_s3_endpoint.clone(),
+            bucket: needed(&self.etcd_s3_bucket, "bucket")?,
+            lookup: self.etcd_s3_bucket_lookup_type,
+            folder: self.etcd_s3_folder.clone().unwrap_or_default(),
+            region: self.etcd_s3_region.clone(),
+            access_key: needed(&self.etcd_s3_access_key, "access-key")?,
+            secret_key: needed(&self.etcd_s3_secret_key, "secret-key")?,
+            session_token: self.etcd_s3_session_token.clone(),
+            authority: self.etcd_s3_endpoint_ca.as_ref().map(read).transpose()?,
+            verifies: !self.etcd_s3_skip_ssl_verify,
+            is_plain_http: self.etcd_s3_insecure,
+            timeout: self.etcd_s3_timeout,
+        };
+        Ok(Some(Bucket::open(&settings).context("--etcd-s3")?))
+    }
+}
+
+/// What a server sends to the bucket.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Backups off site")]
+pub struct OffsiteOptions {
+    #[command(flatten)]
+    pub bucket: BucketOptions,
+    /// Public key (age1...) for which backups in the bucket are encrypted; may be repeated. `coracle snapshot keygen`
+    /// creates one
+    #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = RecipientParser)]
+    snapshot_recipient: Vec<Recipient>,
+    /// Number of this server's scheduled snapshots that the bucket keeps; 0 keeps all [default: --snapshot-retention]
+    #[arg(long, value_name = "COUNT")]
+    pub etcd_s3_retention: Option<usize>,
+    /// Send all changes to the bucket too, for `coracle snapshot restore --to`. Use it on every server
+    #[arg(long)]
+    pub log_archive: bool,
+    /// Longest time that a change waits for its upload
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
+    pub log_archive_interval: Duration,
+    /// How far back a restore to a moment can go
+    #[arg(long, value_name = "DURATION", default_value = "72h", value_parser = parse_duration)]
+    pub log_archive_retention: Duration,
+}
+
+/// Unlike the usual parser, it does not repeat a wrong value, which may be the secret key.
+#[derive(Clone)]
+struct RecipientParser;
+
+impl clap::builder::TypedValueParser for RecipientParser {
+    type Value = Recipient;
+
+    fn parse_ref(
+        &self,
+        _: &clap::Command,
+        _: Option<&clap::Arg>,
+        text: &std::ffi::OsStr,
+    ) -> Result<Recipient, clap::Error> {
+        let wrong =
+            |why| clap::Error::raw(clap::error::ErrorKind::InvalidValue, format!("--snapshot-recipient: {why}\n"));
+        text.to_string_lossy().parse().map_err(wrong)
+    }
+}
+
+impl OffsiteOptions {
+    pub fn open(&self) -> anyhow::Result<Option<Offsite>> {
+        let Some(bucket) = self.bucket.open()? else {
+            if self.log_archive || !self.snapshot_recipient.is_empty() {
+                bail!(
+                    "--log-archive and --snapshot-recipient need --etcd-s3; snapshots on this machine are not encrypted"
+                );
+            }
+            return Ok(None);
+        };
+        if self.snapshot_recipient.is_empty() {
+            bail!(
+                "--etcd-s3 needs --snapshot-recipient, because snapshots have the cluster's keys; run `coracle snapshot keygen FILE` to create a key"
+            );
+        }
+        Ok(Some(Offsite::new(bucket, self.snapshot_recipient.clone().into())))
+    }
+
+    /// The time between the leader's checks of the bucket: a minute, or less if the log archive is faster than usual.
+    pub fn check_interval(&self) -> Duration {
+        self.log_archive_interval.saturating_mul(4).clamp(Duration::from_secs(4), Duration::from_secs(60))
+    }
+}
+
+/// A snapshot, or a moment in the log archive.
+#[derive(Clone, Debug, Args)]
+pub struct SourceOptions {
+    /// Snapshot file, or a name from `coracle snapshot ls`
+    #[arg(required_unless_present = "to", conflicts_with = "to")]
+    pub file: Option<PathBuf>,
+    /// Take the state of a moment from the log archive: a time such as 2030-01-31T14:05:09Z, or latest
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    pub to: Option<Moment>,
+    /// With --to: take this line from `coracle snapshot lines`, if the bucket has several
+    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    pub line: Option<Id>,
+    /// File with the secret key of the bucket's backups
+    #[arg(long, value_name = "FILE")]
+    recovery_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub bucket: BucketOptions,
+}
+
+/// `None` for the latest.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment(pub Option<Timestamp>);
+
+fn parse_moment(text: &str) -> Result<Moment, &'static str> {
+    let why = "not a time with a zone, such as 2030-01-31T14:05:09Z or 2030-01-31T15:05:09+01:00, nor `latest`";
+    if text == "latest" { Ok(Moment(None)) } else { text.parse().map(|time| Moment(Some(time))).map_err(|_| why) }
+}
+
+impl SourceOptions {
+    pub fn recovery_key(&self) -> anyhow::Result<RecoveryKey> {
+        let file =
+            self.recovery_key.as_ref().context("backups in the bucket are encrypted: give --recovery-key FILE")?;
+        let read = || anyhow::Ok(RecoveryKey::parse(&read_settings(std::fs::File::open(file)?)?)?);
+        read().with_context(|| format!("--recovery-key {}", file.display()))
+    }
+}

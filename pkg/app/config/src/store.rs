@@ -1,0 +1,131 @@
+//! Flags of the store and of the commands that inspect it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::ensure;
+use apimachinery::quantity::Quantity;
+use clap::{Args, Subcommand, ValueEnum};
+use storage::Timing;
+
+use crate::joining::AdminOptions;
+use crate::parse_duration;
+
+/// Limits of the store.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Store")]
+pub struct StoreOptions {
+    /// Maximum size of the store, which is held in memory. A full store accepts only deletions and other writes that
+    /// free space. 0 disables the limit; above 8Gi is not recommended
+    #[arg(long, value_name = "SIZE", default_value = "2Gi", value_parser = parse_size)]
+    pub store_quota: u64,
+    /// Time between two heartbeats of the store's leader
+    #[arg(long, value_name = "DURATION", default_value = "80ms", value_parser = parse_duration)]
+    pub store_heartbeat_interval: Duration,
+    /// Shortest wait for the leader before an election. The wait grows by itself on a slow disk, network or machine
+    #[arg(long, value_name = "DURATION", default_value = "400ms", value_parser = parse_duration)]
+    pub store_election_timeout: Duration,
+    /// Limit for the growth of --store-election-timeout, and for the answer to a heartbeat or a vote request
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    pub store_election_timeout_max: Duration,
+}
+
+impl StoreOptions {
+    /// Fails if the flags do not fit together.
+    pub fn timing(&self) -> anyhow::Result<Timing> {
+        let (heartbeat, min, max) =
+            (self.store_heartbeat_interval, self.store_election_timeout, self.store_election_timeout_max);
+        ensure!(heartbeat >= Duration::from_millis(10), "--store-heartbeat-interval must be at least 10ms");
+        ensure!(
+            min >= heartbeat * 5,
+            "--store-election-timeout must be at least five times --store-heartbeat-interval"
+        );
+        ensure!(max >= min, "--store-election-timeout-max must be at least --store-election-timeout");
+        Ok(Timing { heartbeat_interval: heartbeat, election_timeout_min: min, election_timeout_max: max })
+    }
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct StatusOptions {
+    #[command(flatten)]
+    pub admin: AdminOptions,
+    /// Output format
+    #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+    pub output: Form,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct StoreArguments {
+    #[command(subcommand)]
+    pub command: StoreCommand,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum StoreCommand {
+    /// Show the store on every server and compare the servers' data
+    Status {
+        #[command(flatten)]
+        admin: AdminOptions,
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: Form,
+    },
+    /// Check the store and snapshots of a stopped server against their checksums; read-only
+    Verify {
+        /// Configuration file of the server, used to find its folders [default: /etc/coracle/config.yaml if it exists]
+        #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
+        config: Option<PathBuf>,
+        /// Folder for all state
+        #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
+        data_dir: PathBuf,
+        /// Folder for snapshots [default: snapshots in --data-dir]
+        #[arg(long, value_name = "DIR")]
+        snapshot_dir: Option<PathBuf>,
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: Form,
+    },
+}
+
+/// Output formats.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Form {
+    /// For people
+    #[default]
+    Table,
+    /// For programs
+    Json,
+}
+
+/// Parses a size into bytes.
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    let wrong = || "not a size such as 2Gi".to_owned();
+    let bytes = Quantity::parse(text).map_err(|_| wrong())?.value();
+    u64::try_from(bytes).map_err(|_| wrong())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timings_must_fit_together() {
+        let timing = |flag: &str| {
+            let matches = StoreOptions::augment_args(clap::Command::new("server")).get_matches_from(["server", flag]);
+            <StoreOptions as clap::FromArgMatches>::from_arg_matches(&matches).expect("parsed").timing().ok()
+        };
+        assert_eq!(timing("--store-quota=0"), Some(Timing::default()));
+        for flag in ["--store-heartbeat-interval=0", "--store-heartbeat-interval=1s", "--store-election-timeout=6s"] {
+            assert_eq!(timing(flag), None, "{flag}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_quantities() {
+        for (text, expected) in
+            [("2Gi", Some(2 << 30)), ("0", Some(0)), ("1500M", Some(1_500_000_000)), ("-1", None), ("much", None)]
+        {
+            assert_eq!(parse_size(text).ok(), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Tries what the network of a node needs from nft and the kernel.
+
+use cni::trial::{Feature, try_all};
+use families::{HasFamily as _, PerFamily};
+use ipnet::IpNet;
+
+use crate::finding::Finding;
+
+const FOR_RULES: &str = "install nft 1.0.1 or later, and boot Linux 5.13 or later with the modules nf_tables, nft_chain_nat, nft_nat, \
+                         nft_masq, nft_ct, nft_numgen, nft_fib and nft_reject";
+const FOR_VXLAN: &str =
+    "modprobe vxlan (Ubuntu has it in linux-modules-extra on some machines), or set --flannel-backend=host-gw";
+
+/// The settings that decide what a node uses.
+pub struct NetworkUse {
+    pub cluster_cidr: PerFamily<IpNet>,
+    pub flannel_backend: String,
+    pub disable: Vec<String>,
+}
+
+struct Trial {
+    what: String,
+    feature: Feature,
+    remedy: &'static str,
+}
+
+impl NetworkUse {
+    pub fn has_own_pod_network(&self) -> bool {
+        self.flannel_backend != "none"
+    }
+
+    /// Blocks for some tens of milliseconds, and needs root.
+    pub fn check(&self) -> Vec<Finding> {
+        let trials = self.trials();
+        let outcomes = match try_all(trials.iter().map(|trial| &trial.feature)) {
+            Ok(outcomes) => outcomes,
+            Err(error) => {
+                let remedy = with_cause("run with CAP_SYS_ADMIN on a kernel with CONFIG_NET_NS", error);
+                return vec![Finding { what: "network namespaces".to_owned(), remedy: Some(remedy), needed: true }];
+            }
+        };
+        let finding = |(trial, outcome): (Trial, Result<(), cni::Error>)| Finding {
+            what: trial.what,
+            remedy: outcome.err().map(|error| with_cause(trial.remedy, error)),
+            // A single node works without these.
+            needed: !matches!(trial.feature, Feature::Vxlan | Feature::Conntrack),
+        };
+        trials.into_iter().zip(outcomes).map(finding).collect()
+    }
+
+    fn trials(&self) -> Vec<Trial> {
+        let has_pods = self.has_own_pod_network();
+        let runs = |part: &str| !self.disable.iter().any(|disabled| disabled == part);
+        let mut all = Vec::new();
+        let mut add = |is_used: bool, what: &str, feature, remedy| {
+            all.extend(is_used.then(|| Trial { what: what.to_owned(), feature, remedy }))
+        };
+        add(has_pods, "bridges", Feature::Bridge, "modprobe bridge, or boot a kernel with CONFIG_BRIDGE");
+        add(has_pods, "veth interfaces", Feature::Veth, "modprobe veth, or boot a kernel with CONFIG_VETH");
+        add(self.flannel_backend == "vxlan", "VXLAN, to reach the pods of other nodes", Feature::Vxlan, FOR_VXLAN);
+        add(
+            has_pods || runs("proxy"),
+            "access to conntrack, to move UDP clients to new pods",
+            Feature::Conntrack,
+            "modprobe nf_conntrack_netlink",
+        );
+        for pods in self.cluster_cidr.iter().copied() {
+            for (is_used, purpose, feature) in [
+                (has_pods, "pods", Feature::pod_rules(pods)),
+                (runs("proxy"), "Services", Feature::Rules(proxy::rules::trial_script(pods))),
+                (runs("dns"), "DNS", Feature::Rules(dns::table::trial_script(pods))),
+                (
+                    has_pods && runs("network-policy"),
+                    "network policies",
+                    Feature::Rules(network_policy::trial_script(pods)),
+                ),
+            ] {
+                add(is_used, &format!("nftables features for {purpose} ({})", pods.family()), feature, FOR_RULES);
+            }
+        }
+        all
+    }
+}
+
+/// One line, with nft's first message and the rule that it refused.
+fn with_cause(remedy: &str, error: cni::Error) -> String {
+    let cause = format!("{:#}", anyhow::Error::new(error));
+    format!("{remedy} ({})", cause.lines().take(2).map(str::trim).collect::<Vec<_>>().join(": "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::requirements::is_installed;
+
+    #[test]
+    fn the_machine_of_the_tests_passes_every_trial() {
+        if !rustix::process::geteuid().is_root() || !is_installed("nft") {
+            eprintln!("SKIPPED: needs root and nftables");
+            return;
+        }
+        let cluster_cidr = "10.42.0.0/16,fd42::/48".parse().unwrap();
+        for finding in (NetworkUse { cluster_cidr, flannel_backend: "vxlan".into(), disable: Vec::new() }).check() {
+            assert_eq!(finding.remedy, None, "{}", finding.what);
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The manifests folder of this server, and the RuntimeClasses for the runtimes of the nodes.
+
+use std::convert::Infallible;
+
+use client::{Client, Informers, Recorder};
+use component_base::Shutdown;
+use component_base::task::supervise;
+use kubelet::containerd::runtimes::{KNOWN, LABEL_PREFIX};
+
+use crate::context::ServerContext;
+use crate::elected_loops::is_disabled;
+
+pub fn start(context: &ServerContext, admin: &Client, shutdown: &Shutdown) {
+    let config = ::addons::manifests::Config {
+        folder: context.options.common.data_dir.join("server/manifests"),
+        client: admin.clone(),
+        recorder: Recorder::new(admin.clone(), "coracle-manifests", &context.node_name, shutdown),
+    };
+    supervise("manifests", shutdown, move || ::addons::manifests::run(config.clone()));
+    if is_disabled(&context.options, "runtimes") {
+        return;
+    }
+    for (name, ..) in KNOWN {
+        let informers = Informers::new(admin.clone(), shutdown.clone());
+        supervise("runtime classes", shutdown, move || {
+            let informers = informers.clone();
+            async move {
+                ::addons::runtime_classes::run(informers, name, &format!("{LABEL_PREFIX}{name}")).await;
+                Ok::<(), Infallible>(())
+            }
+        });
+    }
+}

@@ -1,0 +1,212 @@
+//! The API for machines that join, and for commands about servers.
+
+use std::sync::{Arc, OnceLock};
+
+use apimachinery::{ApiError, ApiResult};
+use apiserver::Joining;
+use async_trait::async_trait;
+use auth::authn::join_token;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use component_base::Shutdown;
+use component_base::clock::{Clock as _, SystemClock};
+use join::protocol::{ClusterInfo, ClusterInfoResponse, SharedSettings};
+use membership::members::Known;
+use membership::{Error, Members};
+use registry::Registry;
+use rotation::Rotations;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use storage::{Member, Storage};
+
+use crate::context::ServerContext;
+use crate::store_report;
+
+/// What the API needs to replace keys.
+#[derive(Clone)]
+pub struct KeysApi {
+    pub rotations: Rotations,
+    /// The server's own client, once it has started.
+    pub admin: Arc<OnceLock<client::Client>>,
+    pub shutdown: Shutdown,
+}
+
+pub struct JoinApi {
+    keys: KeysApi,
+    members: Members,
+    registry: Arc<Registry>,
+    /// Except for the time and the authorities.
+    cluster: ClusterInfo,
+    virtual_addresses: SharedSettings,
+    failover: availability::Settings,
+    node_name: String,
+}
+
+impl JoinApi {
+    /// `accepts_servers`: this server listens on its peer port.
+    pub fn new(
+        context: &ServerContext,
+        storage: Storage,
+        registry: Arc<Registry>,
+        keys: KeysApi,
+        accepts_servers: bool,
+    ) -> Self {
+        let (options, pki) = (&context.options, context.pki.clone());
+        let network = &options.network;
+        let ranges = network.ranges();
+        let cluster = ClusterInfo {
+            ranges: ranges.primary().clone(),
+            secondary: ranges.secondary().cloned(),
+            cluster_domain: network.cluster_domain.clone(),
+            flannel_backend: options.node.flannel_backend().to_owned(),
+            disabled: options.disable_on_agents.clone(),
+            embedded_registry: options.node.images.embedded_registry,
+            client_ca: String::new(),
+            server_ca: String::new(),
+            admin_epoch: String::new(),
+            version: component_base::version::KUBERNETES.to_owned(),
+            time: 0,
+        };
+        let members = Members {
+            storage,
+            pki,
+            settings: options.shared_settings(),
+            peer_port: options.member.peer_port,
+            listens: accepts_servers,
+        };
+        let virtual_addresses = options.address_settings();
+        let failover = options.failover_settings();
+        Self { keys, members, registry, cluster, virtual_addresses, failover, node_name: context.node_name.clone() }
+    }
+
+    fn storage(&self) -> &Storage {
+        &self.members.storage
+    }
+
+    fn secret(&self, name: &str) -> Option<Value> {
+        self.registry.read("", "secrets", "kube-system", name)
+    }
+
+    /// The hash of the agents' token, if they have one of their own.
+    fn agent_token(&self) -> Option<String> {
+        let tokens = self.secret(join_token::SECRET)?;
+        let hash = STANDARD.decode(tokens["data"][join_token::AGENT].as_str()?).ok()?;
+        String::from_utf8(hash).ok()
+    }
+}
+
+fn parse<T: DeserializeOwned>(request: &Value) -> ApiResult<T> {
+    serde_json::from_value(request.clone()).map_err(|error| ApiError::bad_request(error.to_string()))
+}
+
+fn api_error(error: Error) -> ApiError {
+    match error {
+        Error::Refused(why) => ApiError::new(409, "Conflict", why),
+        Error::NotFound(_) => ApiError::new(404, "NotFound", error.to_string()),
+        Error::Unavailable(_) => ApiError::service_unavailable(error.to_string()),
+        Error::Keys(_) => ApiError::internal(error),
+    }
+}
+
+fn member_value(member: &Member, reachable: bool) -> Value {
+    json!({
+        "id": member.id,
+        "name": member.name,
+        "address": member.address,
+        "voter": member.voter,
+        "nonVoting": member.non_voting,
+        "leader": member.leader,
+        "reachable": reachable,
+        "silentMillis": member.silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
+        "matched": member.matched,
+    })
+}
+
+#[async_trait]
+impl Joining for JoinApi {
+    fn authority(&self) -> String {
+        self.members.pki.server_ca().cert_pem()
+    }
+
+    fn config(&self) -> Value {
+        let pki = &self.members.pki;
+        let cluster = ClusterInfo {
+            client_ca: pki.roots(pki::Ca::Client).to_pem(),
+            server_ca: pki.roots(pki::Ca::Server).to_pem(),
+            admin_epoch: pki.keys().admin_epoch().to_owned(),
+            time: SystemClock.wall().as_secs(),
+            ..self.cluster.clone()
+        };
+        let response = ClusterInfoResponse {
+            cluster,
+            lineage: self.members.lineage(),
+            virtual_addresses: Some(self.virtual_addresses.clone()),
+            voters: Some(self.storage().voter_ids().len()),
+        };
+        serde_json::to_value(response).unwrap_or_default()
+    }
+
+    fn admit(&self, request: &Value) -> ApiResult<Value> {
+        let request: join::protocol::KeysRequest = parse(request)?;
+        let known = Known {
+            agent_token: self.agent_token(),
+            is_agent: self.secret(&controller::node_identity_secret(&request.name)).is_some(),
+        };
+        Ok(json!(self.members.admit(&request, &known).map_err(api_error)?))
+    }
+
+    async fn add(&self, name: &str, request: &Value) -> ApiResult<Value> {
+        self.members.add(name, &parse(request)?).await.map_err(api_error)?;
+        Ok(json!({ "name": name }))
+    }
+
+    async fn remove(&self, name: &str) -> ApiResult<Value> {
+        self.members.remove(name).await.map_err(api_error)?;
+        Ok(json!({ "name": name }))
+    }
+
+    async fn servers(&self) -> ApiResult<Value> {
+        let members = self.members.list().await;
+        Ok(json!({
+            "members": members.iter().map(|(member, reachable)| member_value(member, *reachable)).collect::<Vec<_>>(),
+            "leader": self.storage().leader(),
+            "answeredBy": self.storage().node_id(),
+            "nodeName": self.node_name,
+            "failover": self.failover,
+            "warnings": store_report::problems(self.storage()),
+        }))
+    }
+
+    async fn missing(&self) -> Vec<String> {
+        let members = self.members.list().await;
+        members.into_iter().filter(|(_, reachable)| !reachable).map(|(member, _)| member.name).collect()
+    }
+
+    fn has_started(&self) -> bool {
+        self.keys.admin.get().is_some()
+    }
+
+    async fn store(&self) -> ApiResult<Value> {
+        Ok(store_report::all_members(self.storage()).await)
+    }
+
+    async fn keys(&self) -> ApiResult<Value> {
+        Ok(json!(self.keys.rotations.report().await))
+    }
+
+    fn rotate(&self, request: &Value) -> ApiResult<()> {
+        let KeysApi { rotations, admin, shutdown } = &self.keys;
+        let admin = admin.get().cloned().ok_or_else(|| ApiError::service_unavailable("the server is starting"))?;
+        rotations
+            .begin(parse(request)?, admin, shutdown)
+            .map_err(|error| ApiError::new(409, "Conflict", error.to_string()))
+    }
+
+    fn store_problem(&self) -> Option<String> {
+        store_report::unready_reason(self.storage())
+    }
+
+    fn store_warnings(&self) -> Vec<String> {
+        store_report::warnings(self.storage())
+    }
+}

@@ -1,0 +1,74 @@
+//! The loops that save snapshots and send them and the changes to the bucket.
+
+use backup::schedule::{self, Schedule};
+use client::recorder::{EventType, ObjectReference};
+use client::{Client, Recorder};
+use component_base::Shutdown;
+use config::ServerOptions;
+use offsite::archiver::Archiver;
+use offsite::uploader::Uploader;
+
+use crate::snapshots::SnapshotApi;
+
+/// Runs the archiver until `archive_stop`, and the others until `shutdown`. `client` writes Events about failures on the Node.
+pub fn start(
+    SnapshotApi(keeper, offsite): SnapshotApi,
+    options: &ServerOptions,
+    client: Client,
+    shutdown: &Shutdown,
+    archive_stop: &Shutdown,
+) {
+    let recorder = Recorder::new(client, "coracle", keeper.node(), shutdown);
+    let node = ObjectReference {
+        kind: Some("Node".to_owned()),
+        api_version: Some("v1".to_owned()),
+        name: Some(keeper.node().to_owned()),
+        // The kubelet's Events also have the node's name here.
+        uid: Some(keeper.node().to_owned()),
+        ..ObjectReference::default()
+    };
+    let report = move |reason: &str, message: &str| recorder.event(&node, EventType::Warning, reason, message);
+    let (flags, sending) = (&options.snapshots, &options.offsite);
+    let cron = flags.snapshot_schedule_cron.clone();
+    let schedule = Schedule {
+        next_time: move |now| cron.next(now),
+        name: flags.snapshot_name.clone(),
+        retention: flags.snapshot_retention,
+    };
+    if let Some(offsite) = offsite.clone().filter(|_| sending.log_archive) {
+        let (interval, report) = (sending.log_archive_interval, report.clone());
+        let archiver = Archiver { offsite, keeper: keeper.clone(), interval, report };
+        let stop = archive_stop.clone();
+        archive_stop.spawn(async move { archiver.run(&stop).await });
+    }
+    if let Some(offsite) = offsite {
+        let uploader = Uploader {
+            offsite,
+            keeper: keeper.clone(),
+            schedule: schedule.clone(),
+            is_scheduled: !flags.disable_snapshots,
+            retention: sending.etcd_s3_retention.unwrap_or(flags.snapshot_retention),
+            log_retention: sending.log_archive.then_some(sending.log_archive_retention),
+            check_interval: sending.check_interval(),
+            report: report.clone(),
+        };
+        until(shutdown, async move { uploader.run().await });
+    }
+    let storage = keeper.storage().clone();
+    until(shutdown, async move { backup::lineage::share(&storage).await });
+    let (mut problems, storage) = (keeper.health().problems(), keeper.storage().clone());
+    problems.mark_changed();
+    until(shutdown, async move {
+        while problems.changed().await.is_ok() {
+            storage.set_warnings(problems.borrow_and_update().values().cloned().collect());
+        }
+    });
+    if !flags.disable_snapshots {
+        until(shutdown, async move { schedule::follow(&keeper, schedule, report).await });
+    }
+}
+
+fn until(shutdown: &Shutdown, work: impl Future<Output = ()> + Send + 'static) {
+    let stop = shutdown.clone();
+    shutdown.spawn(async move { stop.race(work).await });
+}

@@ -1,0 +1,147 @@
+//! What the components of one server share: its options, keys and certificates.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+
+use agent::node::LocalNode;
+use anyhow::Context as _;
+use client::{Client, Informers};
+use component_base::Shutdown;
+use component_base::clock::SystemClock;
+use config::ServerOptions;
+use pki::renewal::{ServerCertificates, ServerNames};
+use pki::{Pki, Sans};
+use storage::PEER_SERVER_NAME;
+
+use crate::authentication::Authentication;
+
+pub const TOKEN_FILE: &str = "server/token";
+
+pub struct ServerContext {
+    pub options: Arc<ServerOptions>,
+    pub node_name: String,
+    pub node_ip: IpAddr,
+    pub pki: Pki,
+    pub certificates: ServerCertificates,
+    /// The names and addresses at which clients may reach the API server.
+    pub api_server_names: pki::Options,
+    pub authentication: Authentication,
+    /// The token with which other servers join.
+    pub token: pki::JoinToken,
+    /// Whether the token was given on the command line.
+    pub explicit_token: bool,
+}
+
+impl ServerContext {
+    /// Creates the server's folder with its keys and certificates. Call this when all flags are checked.
+    pub fn prepare(options: ServerOptions, authentication: Authentication, node: &LocalNode) -> anyhow::Result<Self> {
+        let data_dir = &options.common.data_dir;
+        std::fs::create_dir_all(data_dir.join("server"))
+            .with_context(|| format!("cannot create --data-dir {}", data_dir.display()))?;
+        std::fs::set_permissions(data_dir, std::fs::Permissions::from_mode(0o700))
+            .with_context(|| format!("--data-dir {}", data_dir.display()))?;
+        let api_server = api_server_names(&options, node);
+        let key_file = options.encryption.secrets_encryption_key_file.as_deref();
+        let pki = Pki::load_with_key_file(&data_dir.join("server/tls"), &api_server, key_file)?;
+        if options.member.server.is_none() && !data_dir.join("server/db").exists() {
+            encrypt_new_cluster(&pki)?;
+        }
+        let kubelet = Sans {
+            hostnames: vec![node.name.clone(), "localhost".into()],
+            ips: node.ips.iter().copied().chain([IpAddr::from([127, 0, 0, 1])]).collect(),
+        };
+        let names =
+            ServerNames { api_server: api_server.clone(), peer: PEER_SERVER_NAME, node: node.name.clone(), kubelet };
+        let certificates = ServerCertificates::load_or_issue(&pki, names)?;
+        let given = options.member.token.read()?.filter(|_| options.member.server.is_none());
+        // A given token replaces an existing file only after the cluster has confirmed it.
+        let file = data_dir.join(TOKEN_FILE);
+        let first = given.as_deref().filter(|_| !file.exists());
+        let mut token = pki::join_token(&file, "server", &pki.server_ca().cert_pem(), first)?;
+        if let Some(given) = &given {
+            token.secret = pki::JoinToken::parse(given)?.secret;
+        }
+        Ok(Self {
+            node_name: node.name.clone(),
+            node_ip: *node.ips.primary(),
+            pki,
+            certificates,
+            api_server_names: api_server,
+            authentication,
+            token,
+            explicit_token: given.is_some(),
+            options: Arc::new(options),
+        })
+    }
+
+    /// Writes the token to its file if that has another one.
+    pub fn save_token(&self) -> anyhow::Result<()> {
+        let file = self.options.common.data_dir.join(TOKEN_FILE);
+        pki::join_token(&file, "server", &self.pki.server_ca().cert_pem(), Some(&self.token.secret))?;
+        Ok(())
+    }
+
+    /// The address at which other machines reach this server.
+    pub fn advertised(&self) -> IpAddr {
+        self.options.api.advertise_address.unwrap_or(self.node_ip)
+    }
+
+    /// Informers for a component that has to work after a start without a majority. The store cannot help then: it does
+    /// not know which entries after its last checkpoint are committed.
+    pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
+        let folder = self.options.common.data_dir.join("server/last-known").join(component);
+        Informers::new(client, shutdown.clone()).saved_in(folder).encrypted_with(self.pki.secret_keys())
+    }
+
+    /// Signs tokens of ServiceAccounts.
+    pub fn token_issuer(&self) -> auth::token::Issuer {
+        let (issuers, given) = (account_issuers(&self.options), &self.options.authentication.api_audiences);
+        let audiences: Vec<&str> = if given.is_empty() { &issuers } else { given }.iter().map(String::as_str).collect();
+        let issuer = auth::token::Issuer::new(self.pki.service_keys(), &issuers[0], &audiences, Arc::new(SystemClock));
+        issuer.also_known_as(&issuers[1..])
+    }
+}
+
+/// The issuers, and default audiences, of ServiceAccount tokens. The first one signs. The default is always among them,
+/// so that running pods keep their access when another is set.
+pub fn account_issuers(options: &ServerOptions) -> Vec<String> {
+    let default = format!("https://kubernetes.default.svc.{}", options.network.cluster_domain);
+    let mut issuers = options.authentication.service_account_issuer.clone();
+    if !issuers.contains(&default) {
+        issuers.push(default);
+    }
+    issuers
+}
+
+/// Gives a new cluster its key for Secrets, before the store has any.
+fn encrypt_new_cluster(pki: &Pki) -> Result<(), pki::Error> {
+    if pki.keys().secrets_key().is_some() {
+        return Ok(());
+    }
+    let own = pki.newest_own_key()?;
+    pki.install(
+        &pki.keys().after(|keys| keys.prepare_secrets_key(own.as_ref()).and_then(|()| keys.switch_secrets_key()))?,
+    )
+}
+
+fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::Options {
+    let domain = &options.network.cluster_domain;
+    let mut hostnames: Vec<String> =
+        ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"].map(str::to_owned).to_vec();
+    hostnames.push(format!("kubernetes.default.svc.{domain}"));
+    hostnames.push(node.name.clone());
+    let mut ips = vec![IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(std::net::Ipv6Addr::LOCALHOST)];
+    ips.extend(node.ips.iter().copied());
+    ips.extend(options.network.service_addresses().iter());
+    ips.extend(options.api.advertise_address);
+    ips.extend(options.virtual_addresses.vip);
+    ips.extend(&options.node.node_external_ip);
+    for name in options.api.tls_san.iter().chain(&options.node.node_external_dns) {
+        match name.parse() {
+            Ok(ip) => ips.push(ip),
+            Err(_) => hostnames.push(name.clone()),
+        }
+    }
+    pki::Options { hostnames, ips }
+}

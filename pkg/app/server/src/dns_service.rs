@@ -1,0 +1,37 @@
+//! The Service `kube-system/kube-dns`.
+
+use std::convert::Infallible;
+
+use agent::node::peer_network;
+use client::{Client, Informers, Recorder};
+use component_base::Shutdown;
+use component_base::task::supervise;
+use config::ServerOptions;
+
+use crate::elected_loops::is_disabled;
+
+/// Maintains the Service. With `--disable dns`, it removes the one of an earlier start.
+pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) {
+    if is_disabled(options, "dns") {
+        let stop = shutdown.clone();
+        shutdown.spawn(async move {
+            if let Some(Err(error)) = stop.race(dns::service::remove(&admin)).await {
+                tracing::warn!(%error, "cannot remove the Service kube-system/kube-dns; delete it to free its address");
+            }
+        });
+        return;
+    }
+    let config = dns::service::Config {
+        recorder: Recorder::new(admin.clone(), "coracle-dns", "", shutdown),
+        informers: Informers::new(admin, shutdown.clone()),
+        addresses: options.network.dns_addresses(),
+        network: peer_network(&options.node),
+    };
+    supervise("DNS Service", shutdown, move || {
+        let config = config.clone();
+        async move {
+            dns::service::run(config).await;
+            Ok::<(), Infallible>(())
+        }
+    });
+}

@@ -1,0 +1,129 @@
+//! The loops that run on one server of the cluster at a time.
+
+use std::path::Component;
+
+use apimachinery::UserInfo;
+use client::election::{Timings, lease_timings};
+use component_base::Shutdown;
+use config::ServerOptions;
+use controller::{HostPort, LoadBalancerSettings};
+use host::identity;
+
+use crate::context::ServerContext;
+use crate::lossy_links::LossyLinks;
+use crate::token_signer::token_signer;
+use crate::{clients, loops};
+
+/// Starts the scheduler and the controllers. `has_others`: the cluster has other servers.
+pub fn start(
+    context: &ServerContext,
+    server: &apiserver::Server,
+    has_others: bool,
+    links: &LossyLinks,
+    shutdown: &Shutdown,
+) -> anyhow::Result<()> {
+    let options = &context.options;
+    let identity = identity::saved_lease_identity(&options.common.data_dir.join("server/identity"))?;
+    let admin = clients::admin(server);
+    if !options.disable_scheduler {
+        let user = UserInfo::new("system:kube-scheduler", []);
+        let config = scheduler::Config {
+            client: clients::in_process(server, "kube-scheduler", user),
+            identity: identity.clone(),
+            timings: Timings::default(),
+            configuration: options.scheduler_config.clone().unwrap_or_default(),
+        };
+        let links = links.clone();
+        let start = move |timings, stop: &Shutdown| {
+            let config = scheduler::Config { timings, ..config.clone() };
+            vec![links.run_elected(stop, move |term| loops::start_scheduler(config.clone(), term))]
+        };
+        lease_timings::run_loops(admin.clone(), has_others, apiserver::SERVER_LEASES, shutdown, start);
+    }
+    if !options.disable_controller_manager {
+        let user = UserInfo::new("system:kube-controller-manager", []);
+        let controllers = loops::Controllers {
+            client: clients::in_process(server, clients::CONTROLLER_MANAGER, user),
+            client_for: Some(clients::for_controllers(server)),
+            cluster_cidr: options.network.cluster_cidr,
+            node_grace: options.monitor.node_monitor_grace_period,
+            spare_pods: spare_pods(options),
+            ended_pods_max: options.monitor.ended_pods_max(),
+            root_ca_pem: String::new(),
+            identity,
+            failover: Some(options.failover_settings()),
+            signers: None,
+            token_signer: Some(token_signer(context.token_issuer())),
+            local_storage: local_storage(options)?,
+            load_balancer: load_balancer(options),
+        };
+        let (pki, names) = (context.pki.clone(), context.api_server_names.clone());
+        let links = links.clone();
+        let start = move |timings, stop: &Shutdown| {
+            let (controllers, pki, names) = (controllers.clone(), pki.clone(), names.clone());
+            let run = move |term: &Shutdown| {
+                term.spawn(run_controllers(controllers.clone(), pki.clone(), names.clone(), timings, term.clone()))
+            };
+            vec![links.run_elected(stop, run)]
+        };
+        lease_timings::run_loops(admin, has_others, apiserver::SERVER_LEASES, shutdown, start);
+    }
+    Ok(())
+}
+
+/// Runs the controllers with the current authorities, and starts them again when those change. No node may get a
+/// certificate for `reserved`.
+async fn run_controllers(
+    controllers: loops::Controllers,
+    pki: pki::Pki,
+    reserved: pki::Options,
+    timings: Timings,
+    stop: Shutdown,
+) {
+    let roots = pki.roots(pki::Ca::Server);
+    while !stop.is_triggered() {
+        let (mut changes, run) = (roots.changes(), stop.child());
+        let reserved = pki::Sans { hostnames: reserved.hostnames.clone(), ips: reserved.ips.clone() };
+        let signers = controller::Signers { client_ca: pki.client_ca(), server_ca: pki.server_ca(), reserved };
+        let current = loops::Controllers { root_ca_pem: roots.to_pem(), signers: Some(signers), ..controllers.clone() };
+        let running = loops::start_controllers(current, timings, &run);
+        stop.race(changes.changed()).await;
+        run.trigger();
+        // It logs its own failures.
+        let _ = running.await;
+    }
+}
+
+/// Whether `--disable` names a packaged component.
+pub fn is_disabled(options: &ServerOptions, part: &str) -> bool {
+    options.disable.iter().any(|disabled| disabled == part)
+}
+
+fn spare_pods(options: &ServerOptions) -> Option<controller::SparePods> {
+    let default_toleration = options.tolerations.default_unreachable_toleration_seconds.into();
+    (!is_disabled(options, "spare-pods")).then_some(controller::SparePods { default_toleration })
+}
+
+/// What Services of type LoadBalancer get. The ports of the kubelets are known from the nodes.
+fn load_balancer(options: &ServerOptions) -> Option<LoadBalancerSettings> {
+    let tcp = options.tcp_ports().map(|port| HostPort::new(port, "TCP"));
+    let ports = tcp.chain([HostPort::new(overlay::PORT, "UDP")]);
+    let ingress_class = (!is_disabled(options, "ingress")).then_some("coracle");
+    (!is_disabled(options, "servicelb")).then(|| LoadBalancerSettings {
+        reserved: ports.collect(),
+        ingress_class,
+        pool: options.virtual_addresses.load_balancer_addresses.clone(),
+    })
+}
+
+/// Volumes are folders in this server's data folder, and under the same path on every node.
+fn local_storage(options: &ServerOptions) -> anyhow::Result<controller::LocalStorage> {
+    if is_disabled(options, "local-storage") {
+        return Ok(controller::LocalStorage::Disabled);
+    }
+    let data_dir = std::path::absolute(&options.common.data_dir)?;
+    // Symbolic links are kept, as other nodes use the same path. Only `..` is resolved: volumes refuse it.
+    let has_parent = data_dir.components().any(|part| part == Component::ParentDir);
+    let path = if has_parent { data_dir.canonicalize()? } else { data_dir }.join("storage");
+    Ok(controller::LocalStorage::Enabled { path: path.display().to_string() })
+}

@@ -1,0 +1,62 @@
+//! The gateway for Ingresses and the Gateway API, on this server's node.
+
+use agent::node::LocalNode;
+use client::Client;
+use component_base::Shutdown;
+use component_base::task::supervise_to_end;
+use host::data_plane;
+use tokio::sync::watch;
+
+use crate::clients;
+use crate::context::ServerContext;
+use crate::elected_loops::is_disabled;
+
+/// Starts the gateway, and returns whether it has its routes. It needs the pod network, so a server without a node has
+/// none.
+pub fn start(
+    context: &ServerContext,
+    server: &apiserver::Server,
+    node: &LocalNode,
+    shutdown: &Shutdown,
+) -> watch::Receiver<bool> {
+    let (options, stop) = (&context.options, shutdown.clone());
+    let (has_routes, receiver) = watch::channel(false);
+    if options.disable_agent {
+        return receiver;
+    }
+    if is_disabled(options, "ingress") {
+        shutdown.spawn(gateway::end_detour());
+        return receiver;
+    }
+    let config = gateway::Config {
+        informers: context.saved_informers("gateway", clients::gateway(server), shutdown),
+        address: options.api.bind_address,
+        node: node.name.clone(),
+        cluster_domain: options.network.cluster_domain.clone(),
+        pod_ranges: match node.options.flannel_backend() {
+            "none" => Vec::new(),
+            _ => node.network.cluster_cidr.iter().copied().collect(),
+        },
+        has_pool: !options.virtual_addresses.load_balancer_addresses.is_empty(),
+        virtual_address: options.virtual_addresses.vip,
+        trusted_proxies: options.proxies_in_front.for_gateway(),
+        peers: node.peers.clone(),
+        has_detour: true,
+        has_routes,
+    };
+    data_plane::start(|| supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone())));
+    receiver
+}
+
+/// With `--disable ingress`, removes the classes of an earlier start.
+pub fn remove_unused_classes(context: &ServerContext, admin: Client, shutdown: &Shutdown) {
+    if !is_disabled(&context.options, "ingress") {
+        return;
+    }
+    let stop = shutdown.clone();
+    shutdown.spawn(async move {
+        if let Some(Err(error)) = stop.race(gateway::remove_classes(&admin)).await {
+            tracing::warn!(%error, "cannot remove the classes named coracle; new Ingresses may still get one");
+        }
+    });
+}

@@ -1,0 +1,76 @@
+//! `--server`: this server joins the cluster at that URL, or checks that it still belongs to it.
+
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail};
+use component_base::clock::{Clock as _, SystemClock};
+use config::ServerOptions;
+use host::requirements;
+use join::ClusterClient;
+use join::protocol::{ClusterInfoResponse, KeysRequest};
+use membership::{Admitted, JoiningServer, ServerFolder, reset};
+
+use crate::virtual_addresses;
+
+/// Gets the keys of the cluster to join. Returns `None` if this server joins none, or has joined already.
+pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option<JoiningServer>> {
+    let data_dir = &options.common.data_dir;
+    let folder = ServerFolder::of(data_dir);
+    if !options.reset.resync {
+        folder.complete_join_of_voter().await?;
+    }
+    if let Some(url) = options.member.server.as_deref().filter(|_| folder.has_joined())
+        && let Some(token) = options.member.token.read()?
+    {
+        let lineage = async {
+            let cluster = ClusterClient::find(url, &token, None).await?;
+            let info: ClusterInfoResponse = cluster.cluster_info().await?;
+            virtual_addresses::compare(options, info.virtual_addresses.as_ref());
+            Ok(info.lineage)
+        };
+        let known = ClusterClient::known(url, None, pki::Pki::server_authorities_in(&data_dir.join("server/tls"))?)?;
+        reset::check_lineage(data_dir, options.reset.resync, lineage, known.has_replaced_authorities()).await?;
+    }
+    let Some(url) = options.member.server.as_deref().filter(|_| !folder.has_joined()) else {
+        if folder.is_joining() {
+            bail!(
+                "this server has not finished joining a cluster: give --server and --token to continue, or remove {}",
+                data_dir.join("server").display()
+            );
+        }
+        return Ok(None);
+    };
+    let token = options.member.token.read()?.ok_or_else(|| {
+        anyhow!(
+            "the server token is needed to join: give --token, --token-file or CORACLE_TOKEN; it is in server/token in the \
+             data folder of a server"
+        )
+    })?;
+    if options.reset.resync {
+        folder.discard_interrupted_join()?;
+    }
+    requirements::check_space_to_join(data_dir)?;
+    Ok(Some(JoiningServer::begin(folder, &token, request_keys(options, url, &token, name)).await?))
+}
+
+async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &str) -> Result<Admitted, join::Error> {
+    let cluster = Arc::new(ClusterClient::find(url, token, None).await?);
+    // If this fails, the next request says why.
+    if let Ok(info) = cluster.cluster_info::<ClusterInfoResponse>().await {
+        virtual_addresses::compare(options, info.virtual_addresses.as_ref());
+    }
+    let request = KeysRequest {
+        name: name.to_owned(),
+        version: component_base::version::KUBERNETES.to_owned(),
+        time: SystemClock.wall().as_secs(),
+        settings: options.shared_settings(),
+        agent_token: options.member.agent_token().map(auth::authn::join_token::hash),
+    };
+    let keys = cluster.request_keys(&request).await?;
+    let (ca_pem, name) = (cluster.ca_pem().to_owned(), name.to_owned());
+    let request_membership = Box::new(move |request| {
+        let (cluster, name) = (cluster.clone(), name.clone());
+        Box::pin(async move { cluster.request_membership(&name, &request).await }) as _
+    });
+    Ok(Admitted { ca_pem, keys, request_membership })
+}

@@ -1,0 +1,250 @@
+//! `coracle server`: the control plane in one process, with a node beside it.
+//!
+//! The server side and the loops meet here. It must not print. Start reading at [`run`].
+
+mod addons;
+mod admit_servers;
+mod api_server;
+mod authentication;
+mod backups;
+mod clients;
+mod context;
+mod dns_service;
+mod elected_loops;
+mod ingress;
+mod join_cluster;
+mod join_tokens;
+mod keys;
+mod kubeconfig;
+mod local_node;
+pub mod loops;
+mod lossy_links;
+mod monitoring;
+mod open_store;
+pub mod quota_usage;
+mod readiness;
+mod remove_deleted_servers;
+mod security;
+mod silent_nodes;
+mod snapshots;
+mod store_metrics;
+mod store_report;
+mod token_signer;
+mod virtual_addresses;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use agent::checked_node::CheckedNode;
+use agent::components;
+use agent::node::LocalNode;
+use client::Client;
+use component_base::Shutdown;
+use config::ServerOptions;
+use host::{memory, service};
+use membership::{reset, wait_until_removed, warn_if_even};
+use storage::Storage;
+use tokio::net::TcpListener;
+
+use crate::admit_servers::KeysApi;
+use crate::authentication::Authentication;
+use crate::context::ServerContext;
+use crate::lossy_links::LossyLinks;
+use crate::security::Security;
+use crate::snapshots::SnapshotApi;
+use crate::virtual_addresses::VirtualAddresses;
+
+/// How long the node waits for a majority at the start. It is enough to learn that this server was removed.
+const MAJORITY_PATIENCE: Duration = Duration::from_secs(1);
+
+pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
+    let (started, options) = (Instant::now(), options.with_implied());
+    let stages = Stages::default();
+    let Checked { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
+        check(&options, &stages.api).await?;
+    let joining = join_cluster::begin(&options, &node.name).await?;
+    let context = ServerContext::prepare(options, authentication, &node)?;
+    let accepts_servers = peer_listener.is_some();
+    let storage = open_store::open(&context, peer_listener, joining).await?;
+    store_metrics::register_all(&storage);
+    let members = storage.member_ids().len();
+    warn_if_even(storage.voter_ids().len());
+    let snapshots = SnapshotApi(snapshots::keeper(&context, storage.clone()), offsite);
+    let keys = KeysApi {
+        rotations: keys::rotations(&context, storage.clone()),
+        admin: Arc::default(),
+        shutdown: stages.loops.clone(),
+    };
+    let server = api_server::build(
+        &context,
+        &security,
+        storage.clone(),
+        snapshots.clone(),
+        keys.clone(),
+        accepts_servers,
+        members > 1,
+        &stages.api,
+    )?;
+    let serving = server.clone();
+    stages.api.spawn(async move {
+        if let Err(error) = serving.serve(listener).await {
+            tracing::error!(%error, "the API server stopped");
+        }
+    });
+    monitoring::serve(&context, &server, &stages.api).await;
+    // The kubeconfig must exist when the server reports that it is ready.
+    kubeconfig::write(&context.options, &context.pki)?;
+    server.follow_majority();
+    let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
+    let (admin, addresses) = (clients::admin(&server), VirtualAddresses::default());
+    let running = Running {
+        context: &context,
+        server: &server,
+        storage: &storage,
+        admin,
+        keys,
+        node: &node,
+        addresses,
+        links: LossyLinks::default(),
+        stages,
+    };
+    let outcome = tokio::select! {
+        biased;
+        signal = service::wait_for_signal() => signal,
+        removed = wait_until_removed(&storage) => Err(removed.into()),
+        Err(error) = running.start(runnable_node, snapshots, started) => Err(error),
+    };
+    running.stop(machine_shutdown).await;
+    outcome
+}
+
+/// What is known to work before the server joins a cluster or opens its store.
+struct Checked {
+    authentication: Authentication,
+    security: Security,
+    offsite: Option<offsite::Offsite>,
+    node: LocalNode,
+    /// `None` with `--disable-agent`.
+    runnable_node: Option<CheckedNode>,
+    listener: TcpListener,
+    /// `None` if the port is in use, which a single server can do without.
+    peer_listener: Option<TcpListener>,
+}
+
+/// The checks that need no port and change nothing, so they can run beside a server.
+pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::Offsite>> {
+    options.network.check().map_err(anyhow::Error::msg)?;
+    options.store.timing()?;
+    options.offsite.open()
+}
+
+async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<Checked> {
+    let offsite = check_values(options)?;
+    let authentication = Authentication::read(&options.authentication, &context::account_issuers(options))?;
+    let authentication = authentication.with_webhook(&options.authentication).await?;
+    let security = Security::read(options, shutdown).await?;
+    options.encryption.secrets_encryption_key_file.as_deref().map(pki::SecretKey::read_file).transpose()?;
+    reset::check_leftovers(&options.common.data_dir, &options.shared_settings())?;
+    let node = local_node::describe(options)?;
+    node.proxies().install();
+    virtual_addresses::check(options, &node).await?;
+    let runnable_node = match options.disable_agent {
+        true => None,
+        false => Some(CheckedNode::check(&node).await?),
+    };
+    let listener = api_server::listen(options).await?;
+    let peer_listener = open_store::listen(options).await?;
+    Ok(Checked { authentication, security, offsite, node, runnable_node, listener, peer_listener })
+}
+
+/// The parts of a server, in the order in which they stop.
+#[derive(Default)]
+struct Stages {
+    gateway: Shutdown,
+    /// They still release their Leases through the API server.
+    loops: Shutdown,
+    api: Shutdown,
+    /// The log archive uploads the last writes.
+    archive: Shutdown,
+    /// The last responses of the gateway and the API server come from them.
+    addresses: Shutdown,
+}
+
+/// A server whose store is open.
+struct Running<'a> {
+    context: &'a ServerContext,
+    server: &'a apiserver::Server,
+    storage: &'a Storage,
+    admin: Client,
+    keys: KeysApi,
+    node: &'a LocalNode,
+    addresses: VirtualAddresses,
+    links: LossyLinks,
+    stages: Stages,
+}
+
+impl Running<'_> {
+    async fn start(&self, node: Option<CheckedNode>, snapshots: SnapshotApi, started: Instant) -> anyhow::Result<()> {
+        let mut ready =
+            Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
+        let is_ready = tokio::select! {
+            outcome = &mut ready => outcome.map(|()| true)?,
+            () = tokio::time::sleep(MAJORITY_PATIENCE), if !self.storage.is_alone() => false,
+        };
+        self.start_data_plane(node)?;
+        if !is_ready {
+            ready.await?;
+        }
+        self.start_loops(snapshots)?;
+        self.storage.set_unready(None);
+        // From here on, `/readyz` passes.
+        self.keys.admin.get_or_init(|| self.admin.clone());
+        service::notify("READY=1");
+        Ok(())
+    }
+
+    /// Starts what applications need. Without a majority, it works from the last known state.
+    fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
+        let shutdown = &self.stages.loops;
+        keys::keep_renewed(self.context, shutdown);
+        memory::purge_regularly(shutdown);
+        let has_routes = ingress::start(self.context, self.server, self.node, &self.stages.gateway);
+        if !self.node.is_disabled("peer-checks") {
+            self.links.start(self.storage, shutdown);
+        }
+        self.addresses.start(self.context, self.server, self.storage, has_routes, &self.links, &self.stages.addresses);
+        let Some(checked) = node else { return Ok(()) };
+        local_node::start_metadata(self.node, self.admin.clone(), shutdown);
+        let clients = clients::of_node(self.server, &self.node.name);
+        components::start(checked, self.node, clients, &local_node::kubelet_tls(self.context), shutdown)
+    }
+
+    fn start_loops(&self, snapshots: SnapshotApi) -> anyhow::Result<()> {
+        let shutdown = &self.stages.loops;
+        self.keys.rotations.follow_token(self.admin.clone(), shutdown);
+        remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
+        monitoring::start_services(&self.context.options, self.storage, &self.admin, shutdown);
+        if !self.context.options.disable_apiserver {
+            addons::start(self.context, &self.admin, shutdown);
+            dns_service::start(&self.context.options, self.admin.clone(), shutdown);
+            ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
+        }
+        backups::start(snapshots, &self.context.options, self.admin.clone(), shutdown, &self.stages.archive);
+        elected_loops::start(self.context, self.server, !self.storage.is_alone(), &self.links, shutdown)
+    }
+
+    async fn stop(self, machine: Option<kubelet::shutdown::Settings>) {
+        service::notify("STOPPING=1");
+        self.storage.set_unready(Some("is stopping"));
+        self.addresses.hand_over().await;
+        // A server of an older version takes the addresses only when it leads.
+        if self.context.options.virtual_addresses.is_used() {
+            self.storage.hand_over().await;
+        }
+        service::stop_pods_if_machine_stops(machine).await;
+        tracing::info!("stopping; containers keep running");
+        let Stages { gateway, loops, api, archive, addresses } = self.stages;
+        service::stop([gateway, loops, api, addresses, archive]).await;
+        self.storage.shutdown().await;
+    }
+}

@@ -1,0 +1,75 @@
+//! The node beside this server.
+
+use agent::node::{KubeletTls, LocalNode};
+use client::{Client, Informers, Scope};
+use component_base::Shutdown;
+use component_base::task::supervise;
+use config::ServerOptions;
+use host::identity;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, Patch, PatchParams};
+
+use crate::context::ServerContext;
+use crate::{kubeconfig, silent_nodes};
+
+/// Labels a node that also runs the control plane, as k3s does.
+pub const CONTROL_PLANE_LABEL: &str = failover::suspicion::SERVER_LABEL;
+
+pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
+    Ok(LocalNode {
+        name: identity::node_name(options.node.node_name.as_deref())?,
+        ips: identity::node_addresses(
+            options.node.node_ip,
+            options.network.cluster_cidr.families(),
+            options.member.server.as_deref(),
+        )?,
+        data_dir: options.common.data_dir.clone(),
+        network: options.network.clone(),
+        options: options.node.clone(),
+        bind_address: options.api.bind_address,
+        disable: options.disable.clone(),
+        peers: reachability::Peers::default(),
+        silent_nodes: reachability::SilentNodes::default(),
+    })
+}
+
+/// The kubelet's certificate is issued here, without a request to the cluster: this server would sign it anyway.
+pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
+    let (certificates, pki) = (&context.certificates, &context.pki);
+    let for_peers = (pki.roots(pki::Ca::Server), certificates.kubelet_client().clone());
+    let (certificate, key) = certificates.node_client_files();
+    let server = kubeconfig::local_address(&context.options).to_string();
+    let for_guard = kubelet::permits::Access { server, authorities: pki.roots(pki::Ca::Server), certificate, key };
+    KubeletTls {
+        identity: certificates.kubelet_serving().clone(),
+        clients: pki.client_verifier(),
+        for_peers,
+        for_guard,
+    }
+}
+
+/// Keeps the server's role and its report of silent nodes on its Node until shutdown. NodeRestriction forbids nodes to
+/// set their role, so the server does it as `client`.
+pub fn start_metadata(node: &LocalNode, client: Client, shutdown: &Shutdown) {
+    let informers = Informers::new(client.clone(), shutdown.clone());
+    let name = node.name.clone();
+    supervise("silent nodes", shutdown, {
+        let (informers, name, silent) = (informers.clone(), name.clone(), node.silent_nodes.clone());
+        move || silent_nodes::publish(informers.clone(), name.clone(), silent.clone())
+    });
+    supervise("node role", shutdown, move || label_role(client.clone(), informers.clone(), name.clone()));
+}
+
+async fn label_role(client: Client, informers: Informers, name: String) -> anyhow::Result<()> {
+    let mut changes = informers.get::<Node>(Scope::object("", &name)).subscribe();
+    let nodes: Api<Node> = Api::all(client);
+    let patch = serde_json::json!({"metadata": {"labels": {CONTROL_PLANE_LABEL: "true"}}});
+    while let Some(change) = changes.next().await {
+        let has_label =
+            |node: &Node| node.metadata.labels.as_ref().is_some_and(|l| l.contains_key(CONTROL_PLANE_LABEL));
+        if change.new.is_some_and(|node| !has_label(&node)) {
+            nodes.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
+        }
+    }
+    Ok(())
+}

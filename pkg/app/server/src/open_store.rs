@@ -1,0 +1,89 @@
+//! This server's store, alone or as a member of several.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail};
+use config::ServerOptions;
+use membership::JoiningServer;
+use storage::{OpenError, PeerConfig, Storage};
+use tokio::net::TcpListener;
+
+use crate::context::ServerContext;
+use crate::store_report;
+
+/// Listens for other servers, so that a single server can grow into a cluster without a restart. `--cluster-init` only
+/// states that intention: without it, a port in use means that no server can join, not that this one cannot start.
+pub async fn listen(options: &ServerOptions) -> anyhow::Result<Option<TcpListener>> {
+    let member = &options.member;
+    let address = SocketAddr::new(options.api.bind_address, member.peer_port);
+    match component_base::listen(address).await {
+        Ok(listener) => Ok(Some(listener)),
+        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+            if member.cluster_init || member.server.is_some() {
+                bail!("port {} is in use by another process; stop it or give another --peer-port", address.port());
+            }
+            tracing::warn!(port = address.port(), "the peer port is in use; other servers cannot join (--peer-port)");
+            Ok(None)
+        }
+        Err(error) => Err(error).with_context(|| format!("listening on {address} (--bind-address, --peer-port)")),
+    }
+}
+
+/// Opens the store, and finishes a join in progress.
+pub async fn open(
+    context: &ServerContext,
+    listener: Option<TcpListener>,
+    joining: Option<JoiningServer>,
+) -> anyhow::Result<Storage> {
+    let options = &context.options;
+    let advertise = SocketAddr::new(context.advertised(), options.member.peer_port).to_string();
+    let mut config = storage::Config::new(options.common.data_dir.join("server/db"));
+    if let Some(listener) = listener {
+        let (server, client) = context.pki.peer_configs(context.certificates.peer())?;
+        config.peers = Some(PeerConfig {
+            listener: Arc::new(listener),
+            advertise: advertise.clone(),
+            name: context.node_name.clone(),
+            server: Arc::new(server),
+            client: Arc::new(client),
+        });
+    }
+    config.encryption = storage::Encryption { prefix: registry::SECRET_KEYS, keys: context.pki.secret_keys() };
+    config.join = joining.is_some();
+    config.non_voting = options.member.non_voting;
+    config.timing = options.store.timing()?;
+    config.version = store_report::version();
+    config.quota_bytes = options.store.store_quota;
+    config.quota_exempt = registry::VITAL_KEYS.map(str::to_owned).into();
+    let storage = open_when_there_is_space(config).await.inspect_err(|_| {
+        if let Some(joining) = &joining {
+            joining.give_up();
+        }
+    })?;
+    if let Some(joining) = joining {
+        joining.finish(&storage, &advertise, options.member.non_voting).await?;
+    }
+    if options.member.non_voting && storage.voter_ids().contains(&storage.node_id()) {
+        tracing::warn!(
+            "this server has a vote and keeps it; for --non-voting, remove it and let it join with --resync"
+        );
+    }
+    Ok(storage)
+}
+
+/// A server that starts on a full disk waits, as a running one does.
+async fn open_when_there_is_space(config: storage::Config) -> Result<Storage, OpenError> {
+    const PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
+    loop {
+        match Storage::open(config.clone()).await {
+            Err(OpenError::DiskFull { path, .. }) => {
+                if client::should_log(&path) {
+                    tracing::error!(path = %path.display(), "the store's disk is full; waiting for space");
+                }
+            }
+            outcome => return outcome,
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

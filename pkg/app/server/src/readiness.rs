@@ -1,0 +1,63 @@
+//! The part of a server's start that needs a majority.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use membership::{removal, reset, wait_for_others};
+use storage::Storage;
+
+use crate::context::ServerContext;
+use crate::{clients, join_tokens, keys};
+
+/// The pause after a write that failed because the majority was lost again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Returns when the API server is ready, however long the other servers take. The process has run since `started`.
+pub async fn reach(
+    context: &ServerContext,
+    server: &apiserver::Server,
+    storage: &Storage,
+    rotations: &rotation::Rotations,
+    started: Instant,
+) -> anyhow::Result<()> {
+    wait_for_others(storage).await?;
+    // Servers that are down delay the answer, so the start waits for it only if a key is missing.
+    let rotations = rotations.clone();
+    let catching_up = tokio::spawn(async move { rotations.catch_up().await });
+    if keys::check_secrets(context, storage).is_err() {
+        catching_up.await?;
+        keys::check_secrets(context, storage)?;
+    }
+    while let Err(error) = server.start().await {
+        wait_to_retry(storage, Some(error.code()), anyhow!("{error}")).await?;
+    }
+    while let Err(error) = join_tokens::publish(clients::admin(server), context).await {
+        let code = match error.downcast_ref() {
+            Some(kube::Error::Api(status)) => Some(status.code),
+            _ => None,
+        };
+        wait_to_retry(storage, code, error).await?;
+    }
+    let api = &context.options.api;
+    tracing::info!(
+        address = %SocketAddr::new(context.options.api_address(), api.https_listen_port),
+        kubeconfig = %api.write_kubeconfig.display(),
+        seconds = started.elapsed().as_secs_f32(),
+        "the API server is ready"
+    );
+    reset::forget_snapshot_settings(&context.options.common.data_dir);
+    Ok(())
+}
+
+/// Returns `error` unless other servers may be its cause.
+async fn wait_to_retry(storage: &Storage, code: Option<u16>, error: anyhow::Error) -> anyhow::Result<()> {
+    if storage.is_alone() || !matches!(code, Some(409 | 503 | 504)) {
+        return Err(removal(storage).map_or(error, Into::into));
+    }
+    if client::should_log("start of the server") {
+        tracing::warn!(%error, "the server cannot finish its start yet");
+    }
+    tokio::time::sleep(RETRY).await;
+    Ok(wait_for_others(storage).await?)
+}

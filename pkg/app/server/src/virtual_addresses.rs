@@ -1,0 +1,114 @@
+//! The addresses that one server has at a time: that of all servers, and those for Services of type LoadBalancer.
+
+use std::time::Duration;
+
+use agent::node::LocalNode;
+use anyhow::{Context as _, bail};
+use component_base::Shutdown;
+use component_base::task::supervise_to_end;
+use config::ServerOptions;
+use join::protocol::SharedSettings;
+use join::protocol::settings::differences;
+use netlink::Netlink;
+use reachability::Judgement;
+use storage::Storage;
+use tokio::sync::watch;
+use virtual_ip::Fitness;
+
+use crate::clients;
+use crate::context::ServerContext;
+use crate::lossy_links::LossyLinks;
+
+/// Enough for a successor that has just started, and listens first.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(3);
+
+/// Checks the flags, and that this machine has an interface for the addresses.
+pub async fn check(options: &ServerOptions, node: &LocalNode) -> anyhow::Result<()> {
+    let flags = &options.virtual_addresses;
+    flags.check(options, &node.ips).map_err(anyhow::Error::msg)?;
+    let first = flags.load_balancer_addresses.first().map(|range| *range.start());
+    let Some(address) = flags.vip.or(first).filter(|_| !options.disable_apiserver) else { return Ok(()) };
+    if !rustix::process::geteuid().is_root() {
+        bail!("--vip and --load-balancer-addresses change network interfaces and need root; use sudo");
+    }
+    let found = virtual_ip::find_link(&Netlink::open()?, address, flags.vip_interface.as_deref()).await;
+    let flag = if flags.vip.is_some() { "--vip" } else { "--load-balancer-addresses" };
+    found.map(drop).with_context(|| format!("{flag} {address}"))
+}
+
+/// This server's part in holding the addresses.
+#[derive(Default)]
+pub struct VirtualAddresses {
+    fitness: watch::Sender<Fitness>,
+    can_hand_over: watch::Sender<bool>,
+}
+
+impl VirtualAddresses {
+    /// `has_routes` is about the gateway.
+    pub fn start(
+        &self,
+        context: &ServerContext,
+        server: &apiserver::Server,
+        storage: &Storage,
+        has_routes: watch::Receiver<bool>,
+        links: &LossyLinks,
+        shutdown: &Shutdown,
+    ) {
+        let flags = &context.options.virtual_addresses;
+        if !flags.is_used() || context.options.disable_apiserver {
+            return;
+        }
+        let config = virtual_ip::Config {
+            fitness: self.fitness.subscribe(),
+            can_hand_over: self.can_hand_over.clone(),
+            has_others: !storage.is_alone(),
+            leads: storage.leadership(),
+            server: flags.vip,
+            spread_port: flags.vip_spread.then_some(context.options.api.https_listen_port),
+            pool: flags.load_balancer_addresses.clone(),
+            interface: flags.vip_interface.clone(),
+            informers: context.saved_informers("addresses", clients::admin(server), shutdown),
+        };
+        let following = follow_fitness(self.fitness.clone(), server.clone(), has_routes, links.judgement());
+        let stop = shutdown.clone();
+        shutdown.spawn(async move { stop.race(following).await });
+        let stop = shutdown.clone();
+        supervise_to_end("virtual addresses", shutdown, move || virtual_ip::run(config.clone(), stop.clone()));
+    }
+
+    /// Lets another server take the addresses before this one stops, so that their clients do not notice it.
+    pub async fn hand_over(&self) {
+        self.fitness.send_modify(|fitness| fitness.is_leaving = true);
+        let mut can_hand_over = self.can_hand_over.subscribe();
+        if tokio::time::timeout(HANDOVER_LIMIT, can_hand_over.wait_for(|can| !can)).await.is_err() {
+            tracing::warn!("no other server has taken the virtual addresses in time");
+        }
+    }
+}
+
+async fn follow_fitness(
+    fitness: watch::Sender<Fitness>,
+    server: apiserver::Server,
+    mut routes: watch::Receiver<bool>,
+    mut links: watch::Receiver<Judgement>,
+) {
+    let mut has_api = false;
+    loop {
+        let has_routes = *routes.borrow_and_update();
+        let standing = links.borrow_and_update().standing;
+        fitness.send_modify(|fitness| *fitness = Fitness { has_routes, has_api, standing, ..*fitness });
+        tokio::select! {
+            () = server.becomes_ready(!has_api) => has_api = !has_api,
+            Ok(()) = routes.changed() => {}
+            Ok(()) = links.changed() => {}
+        }
+    }
+}
+
+/// Warns if another server has other addresses or trusts other proxies. Older servers do not tell theirs.
+pub fn compare(options: &ServerOptions, others: Option<&SharedSettings>) {
+    let Some(others) = others else { return };
+    for difference in differences(others, &options.address_settings()) {
+        tracing::warn!("{difference}; set the same on all servers, or clients fail when they move to another server");
+    }
+}
