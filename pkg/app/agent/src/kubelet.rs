@@ -38,7 +38,7 @@ pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::
         config.node_labels.extend(labels);
     }
     config.node_taints = options.node_taint.iter().map(|text| parse_taint(text)).collect::<anyhow::Result<_>>()?;
-    let (grace, switch) = (options.shutdown_grace().map_err(anyhow::Error::msg)?, kubelet::shutdown::Switch::default());
+    let (grace, switch) = (options.shutdown_grace()?, kubelet::shutdown::Switch::default());
     config.node_shutdown = grace.map(|grace| kubelet::shutdown::Settings { grace, switch, logind: true });
     if let Some(file) = &options.resolv_conf {
         config.resolv_conf =

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use client::{Informers, Recorder, Scope, Subscription};
 use cni::BRIDGE;
 use component_base::Shutdown;
+use component_base::durable;
 use component_base::task::{supervise, supervise_to_end};
 use families::PerFamily;
 use ipnet::IpNet;
@@ -152,7 +153,7 @@ impl PodNetwork {
             return Ok(());
         }
         let file = self.saved_cidrs_file();
-        let written = tokio::task::spawn_blocking(move || pki::write_private(&file, cidrs.to_string().as_bytes()));
+        let written = tokio::task::spawn_blocking(move || durable::write_private(&file, cidrs.to_string().as_bytes()));
         written.await?.context("saving the node's podCIDRs")
     }
 

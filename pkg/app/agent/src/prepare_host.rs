@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use component_base::durable;
 use host::cgroups;
 use host::finding::Finding;
 use host::network_trial::NetworkUse;
@@ -41,11 +42,11 @@ fn record_sysctls(node: &LocalNode) -> anyhow::Result<()> {
                 lines += &format!("{name} {value}\n");
             }
         }
-        pki::write_private(&file, lines.as_bytes())?;
+        durable::write_private(&file, lines.as_bytes())?;
     }
     if !marker.exists() {
         fs::create_dir_all(node.data_dir.join("agent"))?;
-        pki::write_private(&marker, b"")?;
+        durable::write_private(&marker, b"")?;
     }
     Ok(())
 }

@@ -11,17 +11,12 @@ use server::quota_usage::AdmissionUsage;
 use crate::admin;
 
 /// The prediction was made, and is bad. It has an exit code of its own.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("not every workload stays up or returns in time")]
 pub struct Unavailable;
 
 impl Unavailable {
     pub const EXIT_CODE: u8 = 3;
-}
-
-impl std::fmt::Display for Unavailable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("not every workload stays up or returns in time")
-    }
 }
 
 #[derive(Deserialize)]

@@ -9,6 +9,7 @@ use agent::labels::parse_taint;
 use anyhow::bail;
 use auth::bootstrap::joining::SERVERS_PATH;
 use clap::{CommandFactory as _, Parser as _};
+use component_base::durable;
 use config::cluster::{ClusterArguments, ClusterCommand};
 use config::{Cli, Command, config_file, config_keys};
 use fleet::{ClusterFile, Fleet, Program, StoreIds};
@@ -53,7 +54,7 @@ async fn run_on(fleet: &Fleet<'_>, command: ClusterCommand, path: &Path) -> anyh
             fleet.apply().await?;
             let text = fleet.kubeconfig().await?;
             if std::fs::read_to_string(&target).ok().as_ref() != Some(&text) {
-                pki::write_private(&std::path::absolute(&target)?, text.as_bytes())?;
+                durable::write_private(&std::path::absolute(&target)?, text.as_bytes())?;
             }
             (fleet.say)(&format!("The cluster is ready. Use it with: export KUBECONFIG={}", target.display()));
         }

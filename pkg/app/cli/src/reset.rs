@@ -3,6 +3,7 @@
 use anyhow::bail;
 use backup::restore::{self, RESET_FLAG};
 use component_base::clock::{Clock as _, SystemClock};
+use component_base::durable;
 use config::ServerOptions;
 use membership::ServerFolder;
 use membership::reset::describe_aside;
@@ -10,7 +11,7 @@ use membership::reset::describe_aside;
 use crate::restore::{Steps, restore_snapshot};
 
 pub fn run(options: &ServerOptions) -> anyhow::Result<()> {
-    options.network.check().map_err(anyhow::Error::msg)?;
+    options.network.check()?;
     let data_dir = &options.common.data_dir;
     let flag = data_dir.join("server").join(RESET_FLAG);
     if flag.exists() {
@@ -21,7 +22,7 @@ pub fn run(options: &ServerOptions) -> anyhow::Result<()> {
     }
     if let Some(file) = &options.reset.cluster_reset_restore_path {
         restore_snapshot(file, data_dir)?;
-        pki::write_private(&flag, b"")?;
+        durable::write_private(&flag, b"")?;
         return Ok(());
     }
     println!("Making this server the only one of its cluster, with its current data.");

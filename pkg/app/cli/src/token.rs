@@ -1,4 +1,6 @@
 //! `coracle token`: the tokens with which machines join.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>.
 
 use std::collections::BTreeMap;
 use std::path::Path;

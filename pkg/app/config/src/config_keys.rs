@@ -2,6 +2,7 @@
 
 use clap::builder::Resettable::Reset;
 use clap::{Arg, Command};
+use strsim::levenshtein;
 
 use crate::k3s;
 use crate::k3s::table::Rule;
@@ -18,7 +19,7 @@ pub fn unknown(cli: &Command, key: &str) -> Option<String> {
     if names.contains(&key) {
         return None;
     }
-    Some(match names.iter().min_by_key(|name| distance(name, key)).filter(|name| distance(name, key) <= 4) {
+    Some(match names.iter().min_by_key(|name| levenshtein(name, key)).filter(|name| levenshtein(name, key) <= 4) {
         Some(name) => format!("unknown key {key:?}; did you mean {name:?}?"),
         None => format!("unknown key {key:?}; `coracle server --help` and `coracle agent --help` list all keys"),
     })
@@ -50,22 +51,6 @@ pub fn objection(flag: &Arg, argument: &str) -> Option<String> {
     let lines: Vec<&str> =
         error.trim_start_matches("error: ").lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
     Some(lines.join(" "))
-}
-
-/// The Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

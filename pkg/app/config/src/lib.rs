@@ -44,7 +44,7 @@ pub mod virtual_addresses;
 
 pub use joining::{AgentOptions, MemberOptions, TokenArguments};
 pub use network::NetworkOptions;
-pub use node::NodeOptions;
+pub use node::{NodeOptions, ShutdownGraceError};
 pub use scheduler::SchedulerOptions;
 use snapshots::{ResetOptions, SnapshotArguments, SnapshotOptions};
 
@@ -351,7 +351,7 @@ pub struct SettingsOptions {
 }
 
 /// Parses a duration in Go's notation.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let nanos = if text == "0" { Some(0) } else { apimachinery::duration::parse_go_duration(text) };
     let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
     nanos.map(Duration::from_nanos).ok_or_else(|| "not a duration such as 30m or 24h".to_owned())

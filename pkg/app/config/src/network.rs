@@ -81,39 +81,51 @@ impl NetworkOptions {
     }
 
     /// Checks rules that involve several flags.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), CidrError> {
         if !self.cluster_cidr.families().eq(self.service_cidr.families()) {
-            return Err(format!(
-                "--cluster-cidr {} and --service-cidr {} need the same address families in the same order",
-                self.cluster_cidr, self.service_cidr
-            ));
+            return Err(CidrError::Families { pods: self.cluster_cidr, services: self.service_cidr });
         }
         for (pods, services) in self.cluster_cidr.iter().zip(self.service_cidr.iter()) {
             check_ranges(pods, services)?;
         }
         for dns in self.cluster_dns.iter().flat_map(PerFamily::iter) {
             if !self.service_cidr.iter().any(|range| range.contains(dns)) {
-                return Err(format!("--cluster-dns {dns} is not in --service-cidr {}", self.service_cidr));
+                return Err(CidrError::DnsOutside { dns: *dns, services: self.service_cidr });
             }
         }
         Ok(())
     }
 }
 
+/// Why the ranges of a cluster do not fit together.
+#[derive(Debug, thiserror::Error)]
+pub enum CidrError {
+    #[error("--cluster-cidr {pods} and --service-cidr {services} need the same address families in the same order")]
+    Families { pods: PerFamily<IpNet>, services: PerFamily<IpNet> },
+    #[error("--cluster-dns {dns} is not in --service-cidr {services}")]
+    DnsOutside { dns: IpAddr, services: PerFamily<IpNet> },
+    #[error("--service-cidr {services} is too small: give a /{smallest} or larger")]
+    FewServices { services: IpNet, smallest: u8 },
+    #[error("--cluster-cidr {pods} is too small: each node needs a /{node}")]
+    FewPods { pods: IpNet, node: u8 },
+    #[error("--cluster-cidr {pods} and --service-cidr {services} overlap")]
+    Overlap { pods: IpNet, services: IpNet },
+}
+
 /// Checks the ranges of one family.
-fn check_ranges(pods: &IpNet, services: &IpNet) -> Result<(), String> {
+fn check_ranges(pods: &IpNet, services: &IpNet) -> Result<(), CidrError> {
     let (node, smallest) = match pods.family() {
         Family::V4 => (24, 28),
         Family::V6 => (64, 124),
     };
     if services.prefix_len() > smallest {
-        return Err(format!("--service-cidr {services} is too small: give a /{smallest} or larger"));
+        return Err(CidrError::FewServices { services: *services, smallest });
     }
     if pods.prefix_len() > node {
-        return Err(format!("--cluster-cidr {pods} is too small: each node needs a /{node}"));
+        return Err(CidrError::FewPods { pods: *pods, node });
     }
     if pods.contains(&services.network()) || services.contains(&pods.network()) {
-        return Err(format!("--cluster-cidr {pods} and --service-cidr {services} overlap"));
+        return Err(CidrError::Overlap { pods: *pods, services: *services });
     }
     Ok(())
 }
@@ -179,7 +191,7 @@ mod tests {
             (&[DUAL[0], "--service-cidr=fd43::/112,10.43.0.0/16"], "in the same order"),
         ];
         for (arguments, expected) in cases {
-            let error = network(arguments).check().expect_err("the check refuses");
+            let error = network(arguments).check().expect_err("the check refuses").to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -90,16 +90,23 @@ impl NodeOptions {
     }
 
     /// The time that pods get when the machine shuts down; `None` if that is disabled.
-    pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::Grace>, String> {
+    pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::Grace>, ShutdownGraceError> {
         let (total, critical) = (self.shutdown_grace_period, self.shutdown_grace_period_critical_pods);
         if total.is_zero() {
             return Ok(None);
         }
         if critical > total {
-            return Err(format!(
-                "--shutdown-grace-period-critical-pods {critical:?} is a part of --shutdown-grace-period {total:?}, and longer"
-            ));
+            return Err(ShutdownGraceError { total, critical });
         }
         Ok(Some(kubelet::shutdown::Grace { total, critical }))
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "--shutdown-grace-period-critical-pods {critical:?} is a part of --shutdown-grace-period {total:?}, and longer"
+)]
+pub struct ShutdownGraceError {
+    total: Duration,
+    critical: Duration,
 }

@@ -44,7 +44,7 @@ fn read(path: &str) -> Result<Arc<Configuration>, String> {
 }
 
 /// The same for the scheduler within a server, which needs no kubeconfig.
-pub fn read_for_server(path: &str) -> Result<Arc<Configuration>, String> {
+pub(crate) fn read_for_server(path: &str) -> Result<Arc<Configuration>, String> {
     let configuration = read(path)?;
     if configuration.client_connection.kubeconfig.is_some() {
         return Err("clientConnection.kubeconfig: Forbidden: a server's own scheduler needs none; remove it".to_owned());

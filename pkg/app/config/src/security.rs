@@ -83,7 +83,7 @@ pub struct EncryptionOptions {
     pub secrets_encryption_key_file: Option<PathBuf>,
 }
 
-pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let nanos = apimachinery::duration::parse_go_duration(text).and_then(|nanos| u64::try_from(nanos).ok());
     nanos.map(Duration::from_nanos).ok_or_else(|| "not a time such as 30s or 5m".to_owned())
 }

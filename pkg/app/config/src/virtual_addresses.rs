@@ -45,6 +45,19 @@ pub struct VirtualAddressOptions {
     pub vip_interface: Option<String>,
 }
 
+/// Why a virtual address cannot work with the other flags.
+#[derive(Debug, thiserror::Error)]
+pub enum VirtualAddressError {
+    #[error("{flag} {} collides with {what}", shown(.range))]
+    Collision { flag: &'static str, range: AddressRange, what: String },
+    #[error("{VIP} cannot be reached with --bind-address {0}: leave that flag out")]
+    BindAddress(IpAddr),
+    #[error("{POOL} needs a node on every server: leave --disable-agent out")]
+    NoNode,
+    #[error("{POOL} has no effect with --disable servicelb")]
+    NoLoadBalancer,
+}
+
 impl VirtualAddressOptions {
     pub fn is_used(&self) -> bool {
         self.vip.is_some() || !self.load_balancer_addresses.is_empty()
@@ -61,11 +74,11 @@ impl VirtualAddressOptions {
     }
 
     /// Checks the addresses against each other and the rest of the flags. `node` are this machine's own addresses.
-    pub fn check(&self, server: &ServerOptions, node: &PerFamily<IpAddr>) -> Result<(), String> {
+    pub fn check(&self, server: &ServerOptions, node: &PerFamily<IpAddr>) -> Result<(), VirtualAddressError> {
         let single = |address: IpAddr| address..=address;
         let given = self.vip.iter().map(|vip| (VIP, single(*vip)));
         for (flag, range) in given.chain(self.load_balancer_addresses.iter().map(|range| (POOL, range.clone()))) {
-            let collides = |what: String| Err(format!("{flag} {} collides with {what}", shown(&range)));
+            let collides = |what: String| Err(VirtualAddressError::Collision { flag, range: range.clone(), what });
             for (net, what) in UNFIT {
                 if net.parse().is_ok_and(|net| overlaps(&range, &net)) {
                     return collides(format!("{what} ({net})"));
@@ -90,19 +103,19 @@ impl VirtualAddressOptions {
     }
 
     /// Checks that this server runs what the addresses need.
-    fn check_parts(&self, server: &ServerOptions) -> Result<(), String> {
+    fn check_parts(&self, server: &ServerOptions) -> Result<(), VirtualAddressError> {
         let bound = server.api.bind_address;
         if self.vip.is_some() && !bound.is_unspecified() {
-            return Err(format!("{VIP} cannot be reached with --bind-address {bound}: leave that flag out"));
+            return Err(VirtualAddressError::BindAddress(bound));
         }
         if self.load_balancer_addresses.is_empty() {
             return Ok(());
         }
         if server.disable_agent {
-            return Err(format!("{POOL} needs a node on every server: leave --disable-agent out"));
+            return Err(VirtualAddressError::NoNode);
         }
         match server.disable.iter().any(|part| part == "servicelb") {
-            true => Err(format!("{POOL} has no effect with --disable servicelb")),
+            true => Err(VirtualAddressError::NoLoadBalancer),
             false => Ok(()),
         }
     }
@@ -148,7 +161,10 @@ mod tests {
 
     fn check(arguments: &[&str]) -> Result<(), String> {
         let options = server(arguments)?;
-        options.virtual_addresses.check(&options, &"192.0.2.1,2001:db8::1".parse().expect("addresses"))
+        options
+            .virtual_addresses
+            .check(&options, &"192.0.2.1,2001:db8::1".parse().expect("addresses"))
+            .map_err(|error| error.to_string())
     }
 
     #[test]

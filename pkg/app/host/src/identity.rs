@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSo
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use component_base::durable;
 use families::{Family, HasFamily as _, PerFamily};
 
 use crate::interfaces;
@@ -116,7 +117,7 @@ pub fn saved_lease_identity(file: &Path) -> anyhow::Result<String> {
         return Ok(text.trim().to_owned());
     }
     let identity = lease_identity();
-    pki::write_private(file, identity.as_bytes()).with_context(|| file.display().to_string())?;
+    durable::write_private(file, identity.as_bytes()).with_context(|| file.display().to_string())?;
     Ok(identity)
 }
 

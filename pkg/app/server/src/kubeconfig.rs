@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::Context as _;
+use component_base::durable;
 use config::ServerOptions;
 use pki::{Ca, Kubeconfig, Pki, UserAuth};
 
@@ -33,7 +34,7 @@ pub fn write(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     // On a full disk, too, the file of the last start will do.
     let kept = std::fs::read_to_string(path).is_ok_and(|old| old == text);
     if !kept {
-        pki::write_private(path, text.as_bytes()).with_context(named)?;
+        durable::write_private(path, text.as_bytes()).with_context(named)?;
     }
     if api.write_kubeconfig_group.is_some() {
         std::os::unix::fs::chown(path, None, api.write_kubeconfig_group).with_context(named)?;

@@ -133,7 +133,7 @@ struct Checked {
 
 /// The checks that need no port and change nothing, so they can run beside a server.
 pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::Offsite>> {
-    options.network.check().map_err(anyhow::Error::msg)?;
+    options.network.check()?;
     options.store.timing()?;
     options.offsite.open()
 }

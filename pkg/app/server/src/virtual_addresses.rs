@@ -25,7 +25,7 @@ const HANDOVER_LIMIT: Duration = Duration::from_secs(3);
 /// Checks the flags, and that this machine has an interface for the addresses.
 pub async fn check(options: &ServerOptions, node: &LocalNode) -> anyhow::Result<()> {
     let flags = &options.virtual_addresses;
-    flags.check(options, &node.ips).map_err(anyhow::Error::msg)?;
+    flags.check(options, &node.ips)?;
     let first = flags.load_balancer_addresses.first().map(|range| *range.start());
     let Some(address) = flags.vip.or(first).filter(|_| !options.disable_apiserver) else { return Ok(()) };
     if !rustix::process::geteuid().is_root() {

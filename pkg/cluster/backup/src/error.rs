@@ -20,6 +20,8 @@ pub enum Error {
     /// The keys cannot be read or written.
     #[error(transparent)]
     Keys(#[from] pki::Error),
+    #[error(transparent)]
+    Write(#[from] component_base::durable::WriteError),
     /// There is no such snapshot.
     #[error("there is no snapshot {name:?} in {}", folder.display())]
     NotFound { name: String, folder: PathBuf },

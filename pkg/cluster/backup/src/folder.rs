@@ -7,6 +7,7 @@ use std::io::{BufReader, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use component_base::durable;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{self, ArchiveError, Contents, Header};
@@ -63,8 +64,7 @@ pub fn save(folder: &Path, name: &str, contents: &Contents, saving: &Saving) -> 
     let (name, path) = (named(at), folder.join(named(at)));
     let partial = folder.join(format!(".{name}{PARTIAL}"));
     let result = write_checked(&partial, contents, saving).and_then(|(header, size)| {
-        fs::rename(&partial, &path).map_err(Error::io(&path))?;
-        File::open(folder).and_then(|folder| folder.sync_all()).map_err(Error::io(folder))?;
+        durable::rename(&partial, &path).map_err(Error::io(&path))?;
         Ok(Listed { name, size, header, problem: None })
     });
     if result.is_err() {

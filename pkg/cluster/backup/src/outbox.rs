@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use component_base::durable;
+
 use crate::Error;
 use crate::folder::{self, Listed};
 
@@ -15,7 +17,7 @@ fn mark(folder: &Path, name: &str) -> PathBuf {
 
 pub(crate) fn add(folder: &Path, name: &str) -> Result<(), Error> {
     let path = mark(folder, name);
-    let created = File::create(&path).and_then(|_| File::open(folder)?.sync_all());
+    let created = File::create(&path).and_then(|_| durable::sync(folder));
     created.map_err(Error::io(&path))
 }
 

@@ -1,11 +1,12 @@
 //! Replaces a folder and keeps the old one. Only the newest old folder is kept, readable by root alone, since it holds
 //! keys.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use component_base::durable::sync;
 use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
 use rustix::io::Errno;
 
@@ -110,10 +111,6 @@ fn free_name(current: &Path, now: u64) -> PathBuf {
         at += 1;
     }
     named(at)
-}
-
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }
 
 /// Syncs all files and folders of a tree.

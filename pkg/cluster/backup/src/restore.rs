@@ -11,6 +11,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use component_base::durable;
 use raft::offline::{self, Other};
 
 use crate::archive::{self, Archive, ArchiveError};
@@ -109,9 +110,9 @@ fn build(
     let (_, token) = files.swap_remove(token);
     DirBuilder::new().recursive(true).mode(0o700).create(new).map_err(Error::io(new))?;
     pki::Pki::write_shared(&new.join("tls"), &files)?;
-    pki::write_private(&new.join(TOKEN), token.as_bytes())?;
+    durable::write_private(&new.join(TOKEN), token.as_bytes())?;
     let settings = serde_json::to_vec(&header.settings).map_err(|error| Error::io(new)(error.into()))?;
-    pki::write_private(&new.join(SETTINGS), &settings)?;
+    durable::write_private(&new.join(SETTINGS), &settings)?;
     done("wrote the keys, the token and the settings of the cluster".to_owned());
     let before = header.cluster.map(|cluster| Lineage::in_state(cluster, header.earlier, &state).ids());
     let restored = begin_anew(&new.join("db"), &state, before.unwrap_or_default(), replaces, now)?;
@@ -188,7 +189,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
             return Err(error);
         }
     };
-    pki::write_private(&server.join(RESET_FLAG), b"")?;
+    durable::write_private(&server.join(RESET_FLAG), b"")?;
     done(format!("wrote {} objects at revision {}", restored.objects, restored.revision));
     Ok(restored)
 }

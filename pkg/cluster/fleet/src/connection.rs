@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use component_base::backoff::exponential_delay;
 use tempfile::TempDir;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -30,9 +31,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(3);
 const LONGEST_PAUSE: Duration = Duration::from_secs(35);
 const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 
-/// The time from one attempt to the next.
+/// The time from one attempt to the next. Jitter would shorten it, and firewalls count the attempts.
 fn pause_after(attempts: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(attempts.saturating_sub(1))).min(LONGEST_PAUSE)
+    exponential_delay(FIRST_PAUSE, LONGEST_PAUSE, attempts.saturating_sub(1))
 }
 
 /// A private folder whose path is short, and has no character that ssh would expand.

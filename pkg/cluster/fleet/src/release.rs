@@ -14,7 +14,7 @@ fn digest(from: &mut impl Read) -> io::Result<String> {
     while let count @ 1.. = from.read(&mut buffer)? {
         hash.update(&buffer[..count]);
     }
-    Ok(hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(hash.finish()))
 }
 
 /// The SHA-256 of the archive's program, which tells builds of the same version apart.

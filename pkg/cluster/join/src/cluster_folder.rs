@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use component_base::durable;
 use pki::{JoinToken, Sans, SignerName};
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +64,7 @@ impl ClusterFolder {
     }
 
     pub fn save_authority(&self, ca_pem: &str) -> Result<(), Error> {
-        Ok(pki::write_private(&self.authority(), ca_pem.as_bytes())?)
+        Ok(durable::write_private(&self.authority(), ca_pem.as_bytes())?)
     }
 
     /// Saves what a trusted server has said. Writes only what has changed.
@@ -75,7 +76,7 @@ impl ClusterFolder {
             (self.info(), serde_json::to_vec(&ClusterInfo { time: 0, ..response.cluster.clone() })?),
         ] {
             if std::fs::read(&path).ok().as_ref() != Some(&bytes) {
-                pki::write_private(&path, &bytes)?;
+                durable::write_private(&path, &bytes)?;
             }
         }
         Ok(())

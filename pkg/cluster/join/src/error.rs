@@ -55,6 +55,8 @@ pub enum Error {
     #[error(transparent)]
     Keys(#[from] pki::Error),
     #[error(transparent)]
+    Write(#[from] component_base::durable::WriteError),
+    #[error(transparent)]
     Json(#[from] serde_json::Error),
 }
 

@@ -1,4 +1,6 @@
 //! Certificates of a node without a server beside it: requested over the API, kept on disk, renewed before they expire.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/>.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -7,6 +9,7 @@ use std::time::Duration;
 use client::{Client, Informers, Scope};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
+use component_base::durable;
 use component_base::metrics::register;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
@@ -62,7 +65,7 @@ impl NodeCertificate {
             return KeyPair::from_pem(&pem).map_err(|cause| Error::NodeKey { path, cause });
         }
         let key = KeyPair::generate()?;
-        pki::write_private(&path, key.to_pem().as_bytes())?;
+        durable::write_private(&path, key.to_pem().as_bytes())?;
         Ok(key)
     }
 
@@ -87,7 +90,7 @@ impl NodeCertificate {
         let pem = issue(client, self.signer, &pem).await?;
         let certs = pki::tls::certs_from_pem(&pem).unwrap_or_default();
         let cert = certs.into_iter().next().ok_or(Error::IssuedCertificate)?;
-        pki::write_private(&self.path("crt"), &pem)?;
+        durable::write_private(&self.path("crt"), &pem)?;
         Ok(Leaf { cert, key })
     }
 
@@ -199,7 +202,7 @@ mod tests {
         let ca = Authority::generate("ca").expect("an authority");
         let subject = pki::parse_csr(key.request("system:node:n1", NODES, &one.sans).expect("made").as_bytes());
         let pem = ca.sign_csr(one.signer, &subject.expect("read"), &["digital signature", "server auth"], None);
-        pki::write_private(&one.path("crt"), pem.expect("signed").as_bytes()).expect("written");
+        durable::write_private(&one.path("crt"), pem.expect("signed").as_bytes()).expect("written");
         let leaf = one.load().expect("good").expect("there");
         assert_eq!(leaf.key.spki(), key.spki());
         let identity = Identity::new(&leaf).expect("usable");

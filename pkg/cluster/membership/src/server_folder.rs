@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
+use component_base::durable;
 use raft::offline::{owner, read};
 
 use crate::start_error::StartError;
@@ -97,9 +98,9 @@ impl ServerFolder {
         let draft = self.draft();
         self.clear().map_err(|cause| StartError::file(&self.0, cause))?;
         std::fs::create_dir_all(&draft).map_err(|cause| StartError::file(&draft, cause))?;
-        pki::write_private(&draft.join(MARK), b"")?;
+        durable::write_private(&draft.join(MARK), b"")?;
         fill(&draft)?;
-        std::fs::rename(&draft, &self.0).map_err(|cause| StartError::file(&self.0, cause))
+        durable::rename(&draft, &self.0).map_err(|cause| StartError::file(&self.0, cause))
     }
 }
 

@@ -42,6 +42,8 @@ pub enum StartError {
     #[error(transparent)]
     Keys(#[from] pki::Error),
     #[error(transparent)]
+    Write(#[from] component_base::durable::WriteError),
+    #[error(transparent)]
     Store(#[from] raft::OpenError),
     #[error(transparent)]
     Backup(#[from] backup::Error),

@@ -15,7 +15,7 @@ pub(crate) struct Checksum {
 }
 
 fn hex(hash: Sha256) -> String {
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hash.finalize())
 }
 
 fn tag(etag: &str) -> String {

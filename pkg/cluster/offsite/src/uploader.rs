@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use backup::SnapshotKeeper;
 use backup::schedule::{self, Schedule};
+use component_base::backoff::{Backoff, exponential_delay};
 use component_base::metrics::register;
 use jiff::Timestamp;
 use prometheus_client::metrics::gauge::Gauge;
@@ -60,7 +61,8 @@ struct Pacing {
     next_thorough: Option<Instant>,
     next_prune: Option<Instant>,
     next_mend: Option<Instant>,
-    mend_pause: Duration,
+    /// The snapshots that were made for the present problem.
+    mends: u32,
 }
 
 fn is_due(time: Option<Instant>) -> bool {
@@ -78,16 +80,19 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     /// Runs until it is dropped.
     pub async fn run(&self) {
         let (mut saves, mut leads) = (self.keeper.saves(), self.keeper.storage().leadership());
-        let (mut pacing, mut retry) = (Pacing::default(), RETRY_FIRST);
+        let mut pacing = Pacing::default();
+        let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             saves.mark_unchanged();
             let is_leader = *leads.borrow_and_update();
             let (pause, has_failed) = match self.round(is_leader, &mut pacing).await {
                 Next::AtOnce => continue,
-                Next::Retry => (retry, true),
+                Next::Retry => (retry.next_delay(), true),
                 Next::After(pause) => (pause, false),
             };
-            retry = if has_failed { (retry * 2).min(RETRY_MAX) } else { RETRY_FIRST };
+            if !has_failed {
+                retry.reset();
+            }
             tokio::select! {
                 // A round that fails may have saved a snapshot itself.
                 Ok(()) = saves.changed(), if !has_failed => {}
@@ -190,7 +195,8 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
             None => pacing.last.needs_snapshot() && (self.is_scheduled || !pacing.last.is_empty),
         };
         if !is_needed {
-            (pacing.next_mend, pacing.mend_pause) = (None, Duration::ZERO);
+            pacing.next_mend = None;
+            pacing.mends = 0;
         }
         if !is_needed || !is_due(pacing.next_mend) {
             return Ok(false);
@@ -203,8 +209,10 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         {
             return Ok(false);
         }
-        pacing.next_mend = Some(Instant::now() + pacing.mend_pause);
-        pacing.mend_pause = (pacing.mend_pause * 2).clamp(RETRY_FIRST, MEND_PAUSE_MAX);
+        // The second snapshot may follow at once.
+        let pause = pacing.mends.checked_sub(1).map(|count| exponential_delay(RETRY_FIRST, MEND_PAUSE_MAX, count));
+        pacing.next_mend = pause.map(|pause| Instant::now() + pause);
+        pacing.mends += 1;
         Ok(true)
     }
 

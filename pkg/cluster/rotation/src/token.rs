@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use auth::authn::join_token;
 use client::{Informers, Scope};
+use component_base::backoff::exponential_delay;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
 
@@ -19,8 +20,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<(), Error> {
     let secrets = informers.get::<Secret>(Scope::object(NAMESPACE, join_token::SECRET));
-    let (mut changes, mut pause) = (secrets.subscribe(), PAUSE_FIRST);
+    let mut changes = secrets.subscribe();
+    let mut failures = 0;
     loop {
+        let pause = exponential_delay(PAUSE_FIRST, PAUSE_MAX, failures);
         let known = secrets.store().get(NAMESPACE, join_token::SECRET);
         let hash =
             known.and_then(|known| String::from_utf8(known.data.as_ref()?.get(join_token::SERVER)?.0.clone()).ok());
@@ -34,10 +37,10 @@ pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<
                  `coracle token rotate` creates another"
             );
         }
-        pause = match tokio::time::timeout(if is_valid { Duration::MAX } else { pause }, changes.next()).await {
-            Ok(Some(_)) => PAUSE_FIRST,
+        failures = match tokio::time::timeout(if is_valid { Duration::MAX } else { pause }, changes.next()).await {
+            Ok(Some(_)) => 0,
             Ok(None) => return Ok(()),
-            Err(_) => (pause * 2).min(PAUSE_MAX),
+            Err(_) => failures + 1,
         };
     }
 }

@@ -1,4 +1,6 @@
 //! Reads KubeletConfiguration files into the same settings as the kubelet's flags.
+//!
+//! See <https://kubernetes.io/docs/tasks/administer-cluster/kubelet-config-file/>.
 
 use std::path::{Path, PathBuf};
 

@@ -67,7 +67,7 @@ fn checksum(head: &[u8], stored: &[u8]) -> u32 {
 }
 
 fn hex(hasher: &Sha256) -> String {
-    hasher.clone().finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hasher.clone().finalize())
 }
 
 /// A frame that was read.

@@ -1,5 +1,7 @@
 //! Which Kubernetes versions work together, by upstream's version skew policy: servers differ by at most one minor
 //! version, and an agent is at most three minor versions older than its servers, never newer.
+//!
+//! See <https://kubernetes.io/releases/version-skew-policy/>.
 
 use super::Mismatch;
 
