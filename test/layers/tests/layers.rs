@@ -11,6 +11,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (
         0,
         &[
+            "admin-api",
             "apimachinery",
             "component-base",
             "families",

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use admin_api::paths::CONFIG_PATH;
 use anyhow::Context as _;
-use auth::bootstrap::joining::CONFIG_PATH;
 use client::{Client, raw};
 use config::NodeOptions;
 use futures::future::BoxFuture;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow};
 use client::{Client, raw};
 use config::joining::AdminOptions;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 pub async fn connect(admin: &AdminOptions) -> anyhow::Result<Client> {
     let client = client::from_kubeconfig_with_agent(&admin.kubeconfig, "coracle").await;
@@ -11,7 +11,7 @@ pub async fn connect(admin: &AdminOptions) -> anyhow::Result<Client> {
 }
 
 /// Reads JSON at `path` from the server in the kubeconfig.
-pub async fn get(admin: &AdminOptions, path: &str) -> anyhow::Result<Value> {
+pub async fn get<T: DeserializeOwned>(admin: &AdminOptions, path: &str) -> anyhow::Result<T> {
     let client = connect(admin).await?;
     let server = || format!("the server of --kubeconfig {}", admin.kubeconfig.display());
     let text = raw::get(&client, path).await.map_err(|error| match error {

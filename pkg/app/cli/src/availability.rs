@@ -1,11 +1,11 @@
 //! `coracle availability`: what the loss of each node would do.
 
+use admin_api::paths::SERVERS_PATH;
+use admin_api::servers::{ServerList, ServerMember};
 use anyhow::{Context as _, bail, ensure};
-use auth::bootstrap::joining::SERVERS_PATH;
 use availability::{Focus, Server, Settings};
 use config::availability::AvailabilityOptions;
 use config::store::Form;
-use serde::Deserialize;
 use server::quota_usage::AdmissionUsage;
 
 use crate::admin;
@@ -19,25 +19,18 @@ impl Unavailable {
     pub const EXIT_CODE: u8 = 3;
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Servers {
-    members: Vec<Server>,
-    failover: Option<Settings>,
-    /// Of the server that answers.
-    #[serde(default)]
-    node_name: String,
-}
-
 pub async fn run(options: &AvailabilityOptions) -> anyhow::Result<()> {
-    let mut servers: Servers = serde_json::from_value(admin::get(&options.admin, SERVERS_PATH).await?)?;
-    let settings = servers.failover.context("the server has an earlier version; upgrade it first")?;
+    let servers: ServerList = admin::get(&options.admin, SERVERS_PATH).await?;
+    let failover = servers.failover.context("the server has an earlier version; upgrade it first")?;
+    let settings: Settings = serde_json::from_value(failover)?;
+    let server = |ServerMember { name, voter, reachable, .. }| Server { name, voter, reachable };
+    let mut members: Vec<_> = servers.members.into_iter().map(server).collect();
     // A single server without a peer port has no name in the store.
-    if let [only] = &mut servers.members[..] {
+    if let [only] = &mut members[..] {
         only.name = servers.node_name;
     }
     let snapshot = availability::read(&admin::connect(&options.admin).await?, Focus::All).await?;
-    let mut report = availability::predict(&snapshot, &settings, &servers.members, &AdmissionUsage);
+    let mut report = availability::predict(&snapshot, &settings, &members, &AdmissionUsage);
     if let Some(unknown) = options.nodes.iter().find(|name| report.nodes.iter().all(|node| node.name != **name)) {
         bail!("there is no node {unknown:?}");
     }

@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 
 use agent::labels::parse_taint;
 use anyhow::bail;
-use auth::bootstrap::joining::SERVERS_PATH;
 use clap::{CommandFactory as _, Parser as _};
 use component_base::durable;
 use config::cluster::{ClusterArguments, ClusterCommand};
@@ -15,7 +14,7 @@ use config::{Cli, Command, config_file, config_keys};
 use fleet::{ClusterFile, Fleet, Program, StoreIds};
 use serde_json::json;
 
-use crate::{settings, status};
+use crate::settings;
 
 static CLI: LazyLock<clap::Command> = LazyLock::new(Cli::command);
 
@@ -27,8 +26,6 @@ const PROGRAM: Program = Program {
     parse_taint: |text| {
         parse_taint(text).map(|taint| json!(taint)).map_err(|error| error.to_string().replace("--node-taint ", ""))
     },
-    status: |client| Box::pin(status::as_json(client)),
-    servers_path: SERVERS_PATH,
 };
 
 pub async fn run(ClusterArguments { file: path, timeout, command }: ClusterArguments) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use admin_api::store::format_size;
 use anyhow::{Context as _, ensure};
 use config::images::{ImageArguments, ImageCommand};
 use cri::{ImageService as _, Remote, RuntimeService as _};
@@ -68,7 +69,7 @@ async fn list(remote: &Remote) -> anyhow::Result<()> {
         let id: String = image.id.trim_start_matches("sha256:").chars().take(12).collect();
         let mut names = if image.repo_tags.is_empty() { image.repo_digests } else { image.repo_tags };
         names.extend(names.is_empty().then(|| "<none>".to_owned()));
-        rows.extend(names.into_iter().map(|name| (name, id.clone(), crate::store::size(image.size))));
+        rows.extend(names.into_iter().map(|name| (name, id.clone(), format_size(image.size))));
     }
     rows.sort();
     rows.insert(0, ("NAME".to_owned(), "ID".to_owned(), "SIZE".to_owned()));

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
-use auth::bootstrap::joining::KEYS_PATH;
+use admin_api::paths::KEYS_PATH;
+use anyhow::{anyhow, bail, ensure};
 use client::raw;
 use config::joining::AdminOptions;
 use config::keys::{CertificateCommand, SecretsCommand};
@@ -45,7 +45,7 @@ pub async fn secrets(command: SecretsCommand) -> anyhow::Result<()> {
 }
 
 async fn report(admin: &AdminOptions) -> anyhow::Result<Report> {
-    serde_json::from_value(admin::get(admin, KEYS_PATH).await?).with_context(|| format!("response of {KEYS_PATH}"))
+    admin::get(admin, KEYS_PATH).await
 }
 
 /// Prints the steps of an operation. Each request reads the kubeconfig again, which the server may have replaced.

@@ -5,11 +5,14 @@ mod lines;
 mod source;
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 
+use admin_api::paths::{SNAPSHOTS_PATH, snapshot_path};
+use admin_api::snapshots::{
+    DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
+};
 use anyhow::{Context as _, anyhow, bail};
-use apiserver::snapshots::PATH;
 use backup::folder::{self, Listed};
 use backup::keeper::snapshot_folder;
 use client::{Client, raw};
@@ -19,6 +22,7 @@ use futures::{Stream, StreamExt as _};
 use host::identity::node_name;
 use indicatif::{ProgressBar, ProgressStyle};
 use offsite::Bucket;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::source::{Source, name_in, open_bucket};
@@ -72,9 +76,14 @@ impl ServerSnapshots {
     }
 
     /// Sends a request to the server. Returns `None` if no server answers, and an error if it refuses.
-    async fn request(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Option<Value>> {
+    async fn request<T: DeserializeOwned>(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Option<T>> {
         let Some(client) = self.client().await? else { return Ok(None) };
-        none_if_unreachable(raw::send(&client, method, path, body).await)
+        let response = none_if_unreachable(raw::send(&client, method, path, body).await)?;
+        Ok(response.map(serde_json::from_value).transpose()?)
+    }
+
+    async fn request_list(&self) -> anyhow::Result<Option<SnapshotList<Listed>>> {
+        self.request("GET", SNAPSHOTS_PATH, &Value::Null).await
     }
 
     /// The snapshot folder of a stopped server.
@@ -89,8 +98,9 @@ impl ServerSnapshots {
     }
 
     async fn save(&self, name: &str) -> anyhow::Result<()> {
+        let request = json!(SaveRequest { name: name.to_owned() });
         let lines = match self.client().await? {
-            Some(client) => none_if_unreachable(raw::post_for_lines(&client, PATH, &json!({ "name": name })).await)?,
+            Some(client) => none_if_unreachable(raw::post_for_lines(&client, SNAPSHOTS_PATH, &request).await)?,
             None => None,
         };
         let Some(lines) = lines else {
@@ -106,12 +116,11 @@ impl ServerSnapshots {
             // The server cancels the snapshot when this process disconnects.
             _ = tokio::signal::ctrl_c() => bail!("cancelled: no snapshot was saved"),
         };
-        if let Some(warning) = answer["warning"].as_str() {
+        if let Some(warning) = answer.warning {
             eprintln!("warning: {warning}");
         }
-        let folder = answer["folder"].as_str().unwrap_or_default();
-        for saved in listed(&answer)? {
-            let path = Path::new(folder).join(&saved.name);
+        for saved in answer.snapshots {
+            let path = answer.directory.join(&saved.name);
             println!(
                 "{} saved: {} objects at revision {}",
                 path.display(),
@@ -119,15 +128,15 @@ impl ServerSnapshots {
                 saved.header.revision
             );
         }
-        if let Some(location) = answer["uploaded"].as_str() {
+        if let Some(location) = answer.uploaded {
             println!("{location} uploaded and read back");
         }
         Ok(())
     }
 
     async fn list(&self, output: Output, bucket: Option<Bucket>) -> anyhow::Result<()> {
-        let mut all = match self.request("GET", PATH, &Value::Null).await? {
-            Some(answer) => listed(&answer)?,
+        let mut all = match self.request_list().await? {
+            Some(answer) => answer.snapshots,
             // A new machine has only the bucket.
             None if bucket.is_some() && !self.folder().exists() => Vec::new(),
             None => folder::list(&self.offline_folder()?)?,
@@ -154,7 +163,7 @@ impl ServerSnapshots {
                 continue;
             }
             folder::check_name(name)?;
-            if self.request("DELETE", &format!("{PATH}/{name}"), &Value::Null).await?.is_none() {
+            if self.request::<DeletedSnapshots>("DELETE", &snapshot_path(name), &Value::Null).await?.is_none() {
                 folder::delete(&self.offline_folder()?, name)?;
             }
             println!("snapshot {name:?} deleted");
@@ -163,15 +172,15 @@ impl ServerSnapshots {
     }
 
     async fn prune(&self, name: &str, keep: usize, bucket: Option<Bucket>) -> anyhow::Result<()> {
-        let request = json!({ "name": name, "retention": keep });
-        let deleted: Vec<String> = match self.request("DELETE", PATH, &request).await? {
-            Some(answer) => serde_json::from_value(answer["deleted"].clone())?,
+        let request = json!(PruneRequest { name: name.to_owned(), retention: keep });
+        let deleted = match self.request("DELETE", SNAPSHOTS_PATH, &request).await? {
+            Some(DeletedSnapshots { deleted }) => deleted,
             None => folder::prune(&self.offline_folder()?, name, &node_name(self.0.node_name.as_deref())?, keep)?,
         };
         deleted.iter().for_each(|name| println!("snapshot {name:?} deleted"));
         let Some(bucket) = bucket else { return Ok(()) };
-        let (node, cluster) = match self.request("GET", PATH, &Value::Null).await? {
-            Some(answer) => (answer["node"].as_str().unwrap_or_default().to_owned(), answer["cluster"].as_u64()),
+        let (node, cluster) = match self.request_list().await? {
+            Some(answer) => (answer.node, answer.cluster),
             None => (node_name(self.0.node_name.as_deref())?, None),
         };
         for name in bucket.prune(cluster, name, &node, keep).await? {
@@ -200,7 +209,7 @@ fn progress_bar() -> ProgressBar {
 async fn follow(
     mut lines: impl Stream<Item = std::io::Result<Value>> + Unpin,
     bar: &ProgressBar,
-) -> anyhow::Result<Value> {
+) -> anyhow::Result<SavedSnapshot<Listed>> {
     while let Some(line) = lines.next().await {
         let line =
             line.context("the server disconnected; `coracle snapshot ls` shows whether the snapshot was saved")?;
@@ -208,26 +217,23 @@ async fn follow(
             bar.finish_and_clear();
             bail!("{}", line["message"].as_str().unwrap_or("it failed for an unknown reason"));
         }
-        let progress = &line["progress"];
-        let Some(objects) = progress["objects"].as_u64() else {
-            bar.finish_and_clear();
-            return Ok(line);
+        let SaveProgress { objects, written, checked } = match serde_json::from_value(line)? {
+            SaveEvent::Running { progress } => progress,
+            SaveEvent::Saved(saved) => {
+                bar.finish_and_clear();
+                return Ok(saved);
+            }
         };
-        let at = |field: &str| progress[field].as_u64().unwrap_or(0);
-        let (what, done) = match at("written") {
+        let (what, done) = match written {
             _ if objects == 0 => ("waiting", 0),
             written if written < objects => ("writing", written),
-            _ => ("checking", at("checked")),
+            _ => ("checking", checked),
         };
         bar.set_length(objects);
         bar.set_position(done);
         bar.set_message(what);
     }
     bail!("the server stopped before the snapshot was saved")
-}
-
-fn listed(answer: &Value) -> anyhow::Result<Vec<Listed>> {
-    Ok(serde_json::from_value(answer["snapshots"].clone())?)
 }
 
 fn table(all: &[Listed]) -> String {
@@ -267,9 +273,9 @@ mod tests {
             let bar = ProgressBar::hidden();
             let outcome = follow(futures::stream::iter(lines), &bar).await;
             assert_eq!((bar.length(), bar.message()), (Some(5), "checking".to_owned()));
-            outcome.map_err(|error| error.to_string())
+            outcome.map(|saved| saved.node).map_err(|error| error.to_string())
         };
-        assert_eq!(outcome(Some(json!({ "snapshots": [] }))).await, Ok(json!({ "snapshots": [] })));
+        assert_eq!(outcome(Some(json!({ "node": "n", "folder": "/f", "snapshots": [] }))).await, Ok("n".to_owned()));
         let refused = json!({ "kind": "Status", "message": "no space left" });
         assert_eq!(outcome(Some(refused)).await, Err("no space left".to_owned()));
         assert_eq!(outcome(None).await, Err("the server stopped before the snapshot was saved".to_owned()));

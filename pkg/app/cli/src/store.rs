@@ -3,11 +3,13 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use admin_api::paths::STORE_PATH;
+use admin_api::store::{StoreReport, format_size};
 use anyhow::bail;
-use auth::bootstrap::joining::STORE_PATH;
 use backup::keeper::snapshot_folder;
 use config::joining::AdminOptions;
 use config::store::{Form, StoreCommand};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use storage::Verified;
 
@@ -23,8 +25,9 @@ pub async fn run(command: StoreCommand) -> anyhow::Result<()> {
 }
 
 async fn show(options: &AdminOptions, output: Form) -> anyhow::Result<()> {
-    let store = admin::get(options, STORE_PATH).await?;
-    let (table, problems) = report(&store);
+    // The JSON output keeps the fields that only a later server knows.
+    let store: Value = admin::get(options, STORE_PATH).await?;
+    let (table, problems) = report(&StoreReport::deserialize(&store)?);
     match output {
         Form::Table => print!("{table}"),
         Form::Json => println!("{}", serde_json::to_string_pretty(&store)?),
@@ -36,73 +39,37 @@ async fn show(options: &AdminOptions, output: Form) -> anyhow::Result<()> {
 }
 
 /// Returns a table of the stores, and the problems.
-fn report(store: &Value) -> (String, Vec<String>) {
+fn report(store: &StoreReport) -> (String, Vec<String>) {
     let mut table = format!(
         "{:<24} {:>12} {:>9} {:>10} {:>10} {:>10} {:>10} {:>9} {:<9} STATE\n",
         "NAME", "REVISION", "KEYS", "SIZE", "HISTORY", "LOG", "ON DISK", "FSYNCS", "DIGEST"
     );
     let mut problems = Vec::new();
-    for member in store["members"].as_array().map(Vec::as_slice).unwrap_or_default() {
-        let name = member["name"].as_str().filter(|name| !name.is_empty()).unwrap_or("(this server)");
-        if !member["reachable"].as_bool().unwrap_or(false) {
+    for member in &store.members {
+        let name = if member.name.is_empty() { "(this server)" } else { &member.name };
+        let Some(own) = member.statistics() else {
             let _ = writeln!(table, "{name:<24} does not answer");
             problems.push(format!("{name} does not answer"));
             continue;
-        }
-        let number = |field: &str| member[field].as_u64().unwrap_or(0);
-        let digest: String = member["digest"].as_str().unwrap_or("-").chars().take(8).collect();
-        let state = state_of(member, store);
+        };
+        let digest: String = own.digest.as_deref().unwrap_or("-").chars().take(8).collect();
+        let state = store.problem_of(&member.name, own);
         // Writing to a String cannot fail.
         let _ = writeln!(
             table,
             "{name:<24} {:>12} {:>9} {:>10} {:>10} {:>10} {:>10} {:>9} {digest:<9} {}",
-            number("revision"),
-            number("keys"),
-            size(number("bytes")),
-            size(number("historyBytes")),
-            size(number("logBytes")),
-            size(number("checkpointBytes")),
-            number("fsyncs"),
+            own.revision,
+            own.keys,
+            format_size(own.bytes),
+            format_size(own.history_bytes),
+            format_size(own.log_bytes),
+            format_size(own.checkpoint_bytes),
+            own.fsyncs,
             state.as_deref().unwrap_or("ok"),
         );
         problems.extend(state.map(|state| format!("{name}: {state}")));
     }
     (table, problems)
-}
-
-fn names(value: &Value) -> Vec<&str> {
-    value.as_array().map(Vec::as_slice).unwrap_or_default().iter().filter_map(Value::as_str).collect()
-}
-
-/// The problems of one member's store.
-pub fn state_of(member: &Value, store: &Value) -> Option<String> {
-    let differs = member["name"].as_str().is_some_and(|name| names(&store["differing"]).contains(&name));
-    let mut wrong = Vec::new();
-    match member["problem"].as_str() {
-        Some(problem) => wrong.push(problem.to_owned()),
-        None if differs => wrong.push("its state differs from that of the others".to_owned()),
-        // It had some seconds to reach the revision.
-        None if member["revision"].as_u64() < store["revision"].as_u64() => wrong.push("does not catch up".to_owned()),
-        None => {}
-    }
-    if member["full"].as_bool().unwrap_or(false) {
-        let quota = size(member["quotaBytes"].as_u64().unwrap_or(0));
-        wrong.push(format!("full: --store-quota is {quota}; delete unused objects, or give a larger one"));
-    }
-    if let Some(cause) = member["diskProblem"].as_str() {
-        wrong.push(format!("its disk refuses writes: {cause}"));
-    }
-    (!wrong.is_empty()).then(|| wrong.join(", "))
-}
-
-/// A number of bytes with a unit.
-pub(crate) fn size(bytes: u64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let (mut value, mut unit) = (bytes as f64, 0);
-    while value >= 1024.0 && unit + 1 < units.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
 }
 
 fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: Form) -> anyhow::Result<()> {
@@ -152,7 +119,7 @@ fn listing(files: &[Verified]) -> String {
     let mut text = String::new();
     for file in files {
         let state = if file.problems.is_empty() { "ok" } else { "damaged" };
-        let _ = writeln!(text, "{:<8} {:<24} {:>10}  {}", state, file.file, size(file.bytes), file.contents);
+        let _ = writeln!(text, "{:<8} {:<24} {:>10}  {}", state, file.file, format_size(file.bytes), file.contents);
         for problem in &file.problems {
             let place = problem.offset.map(|offset| format!("at offset {offset}: ")).unwrap_or_default();
             let _ = writeln!(text, "         {place}{}", problem.detail);
@@ -188,6 +155,7 @@ mod tests {
 
     #[test]
     fn problems_name_the_server() {
+        let report = |store: &Value| report(&StoreReport::deserialize(store).expect("a report"));
         let well = json!({ "revision": 7, "differing": [], "members": [member("a"), member("b")] });
         let (table, problems) = report(&well);
         assert!(table.contains("2.0 KiB") && table.contains("01234567 ") && table.contains(" ok"), "{table}");

@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use admin_api::servers::{ServerList, ServerMember};
+use admin_api::store::StoreReport;
 use apimachinery::{ApiError, ApiResult};
 use apiserver::Joining;
 use async_trait::async_trait;
@@ -108,18 +110,18 @@ fn api_error(error: Error) -> ApiError {
     }
 }
 
-fn member_value(member: &Member, reachable: bool) -> Value {
-    json!({
-        "id": member.id,
-        "name": member.name,
-        "address": member.address,
-        "voter": member.voter,
-        "nonVoting": member.non_voting,
-        "leader": member.leader,
-        "reachable": reachable,
-        "silentMillis": member.silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
-        "matched": member.matched,
-    })
+fn server_member((member, reachable): (Member, bool)) -> ServerMember {
+    ServerMember {
+        id: member.id,
+        name: member.name,
+        address: member.address,
+        voter: member.voter,
+        non_voting: member.non_voting,
+        leader: member.leader,
+        reachable,
+        silent_millis: member.silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
+        matched: member.matched,
+    }
 }
 
 #[async_trait]
@@ -155,26 +157,23 @@ impl Joining for JoinApi {
         Ok(json!(self.members.admit(&request, &known).map_err(api_error)?))
     }
 
-    async fn add(&self, name: &str, request: &Value) -> ApiResult<Value> {
-        self.members.add(name, &parse(request)?).await.map_err(api_error)?;
-        Ok(json!({ "name": name }))
+    async fn add(&self, name: &str, request: &Value) -> ApiResult<()> {
+        self.members.add(name, &parse(request)?).await.map_err(api_error)
     }
 
-    async fn remove(&self, name: &str) -> ApiResult<Value> {
-        self.members.remove(name).await.map_err(api_error)?;
-        Ok(json!({ "name": name }))
+    async fn remove(&self, name: &str) -> ApiResult<()> {
+        self.members.remove(name).await.map_err(api_error)
     }
 
-    async fn servers(&self) -> ApiResult<Value> {
-        let members = self.members.list().await;
-        Ok(json!({
-            "members": members.iter().map(|(member, reachable)| member_value(member, *reachable)).collect::<Vec<_>>(),
-            "leader": self.storage().leader(),
-            "answeredBy": self.storage().node_id(),
-            "nodeName": self.node_name,
-            "failover": self.failover,
-            "warnings": store_report::problems(self.storage()),
-        }))
+    async fn servers(&self) -> ApiResult<ServerList> {
+        Ok(ServerList {
+            members: self.members.list().await.into_iter().map(server_member).collect(),
+            leader: self.storage().leader(),
+            answered_by: self.storage().node_id(),
+            node_name: self.node_name.clone(),
+            failover: Some(json!(self.failover)),
+            warnings: store_report::problems(self.storage()),
+        })
     }
 
     async fn missing(&self) -> Vec<String> {
@@ -186,7 +185,7 @@ impl Joining for JoinApi {
         self.keys.admin.get().is_some()
     }
 
-    async fn store(&self) -> ApiResult<Value> {
+    async fn store(&self) -> ApiResult<StoreReport> {
         Ok(store_report::all_members(self.storage()).await)
     }
 

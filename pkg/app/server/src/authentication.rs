@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::paths::AUTHORITY_PATH;
 use anyhow::{Context as _, anyhow, bail};
 use apiserver::Outbound;
 use apiserver::reader::TokenLister;
 use auth::authn::{Anonymous, Authenticator, BearerToken, BootstrapTokens, JoinTokens, Union, X509};
-use auth::bootstrap::joining::AUTHORITY_PATH;
 use auth::oidc::{
     Algorithm, Checked, ClaimMappings, ClaimOrExpression, ClaimValidationRule, Configuration, Issuer, Issuers,
     JwtAuthenticator, Options,

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::snapshots::{
+    BackupCheck, DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
+};
 use apimachinery::{ApiError, ApiResult};
 use apiserver::snapshots::{Saving as Progress, Snapshots};
 use async_trait::async_trait;
-use backup::folder::{self, Listed};
+use backup::folder;
 use backup::{Saving, SnapshotKeeper, keeper};
 use futures::{StreamExt as _, stream};
 use offsite::Offsite;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use storage::Storage;
 use tokio::task::JoinHandle;
 
@@ -37,19 +39,6 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
 #[derive(Clone)]
 pub struct SnapshotApi(pub SnapshotKeeper, pub Option<Offsite>);
 
-#[derive(Deserialize)]
-struct Request {
-    name: String,
-    #[serde(default)]
-    retention: usize,
-}
-
-fn parse(request: &Value) -> ApiResult<Request> {
-    let request: Request = serde_json::from_value(request.clone()).map_err(|e| ApiError::bad_request(e.to_string()))?;
-    folder::check_name(&request.name).map_err(api_error)?;
-    Ok(request)
-}
-
 fn api_error(error: backup::Error) -> ApiError {
     match error {
         backup::Error::NotFound { .. } => ApiError::new(404, "NotFound", error.to_string()),
@@ -60,59 +49,63 @@ fn api_error(error: backup::Error) -> ApiError {
 
 #[async_trait]
 impl Snapshots for SnapshotApi {
-    async fn list(&self) -> ApiResult<Value> {
+    async fn list(&self) -> ApiResult<SnapshotList> {
         let listed = self.0.list().await.map_err(api_error)?;
-        let cluster = self.0.storage().cluster_id();
-        Ok(json!({ "node": self.0.node(), "cluster": cluster, "folder": self.0.folder(), "snapshots": listed }))
+        Ok(SnapshotList {
+            node: self.0.node().to_owned(),
+            cluster: self.0.storage().cluster_id(),
+            directory: self.0.folder().to_owned(),
+            snapshots: listed.iter().map(|snapshot| json!(snapshot)).collect(),
+        })
     }
 
-    async fn check(&self) -> Value {
-        let Some(offsite) = &self.1 else { return Value::Null };
-        json!(offsite.check(&self.0).await)
+    async fn check(&self) -> Option<BackupCheck> {
+        Some(self.1.as_ref()?.check(&self.0).await)
     }
 
-    async fn save(&self, request: &Value) -> ApiResult<Progress> {
-        let request = parse(request)?;
+    async fn save(&self, request: SaveRequest) -> ApiResult<Progress> {
+        folder::check_name(&request.name).map_err(api_error)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
         let (Self(keeper, offsite), saving) = (self.clone(), Arc::<Saving>::default());
         let watched = saving.clone();
         let task = tokio::spawn(async move {
             let saved = keeper.save(&request.name, watched).await.map_err(api_error)?;
-            let Some(offsite) = offsite else { return Ok((saved, None)) };
             let failed = |error| {
                 let name = &saved.name;
                 ApiError::service_unavailable(format!(
                     "{name} is saved, but not uploaded yet; the server keeps trying: {error}"
                 ))
             };
-            let location = offsite.bucket.location(&offsite.upload(&keeper, &saved).await.map_err(failed)?);
-            Ok((saved, Some(location)))
+            let uploaded = match offsite {
+                Some(offsite) => Some(offsite.bucket.location(&offsite.upload(&keeper, &saved).await.map_err(failed)?)),
+                None => None,
+            };
+            Ok(SavedSnapshot {
+                node: keeper.node().to_owned(),
+                directory: keeper.folder().to_owned(),
+                snapshots: vec![json!(saved)],
+                uploaded,
+                warning,
+            })
         });
-        let place = json!({ "node": self.0.node(), "folder": self.0.folder() });
-        Ok(InProgress { saving, task, place, warning }.into_stream())
+        Ok(InProgress { saving, task }.into_stream())
     }
 
-    async fn prune(&self, request: &Value) -> ApiResult<Value> {
-        let Request { name, retention } = parse(request)?;
-        let deleted = self.0.prune(&name, retention).await.map_err(api_error)?;
-        Ok(json!({ "deleted": deleted }))
+    async fn prune(&self, request: PruneRequest) -> ApiResult<DeletedSnapshots> {
+        folder::check_name(&request.name).map_err(api_error)?;
+        let deleted = self.0.prune(&request.name, request.retention).await.map_err(api_error)?;
+        Ok(DeletedSnapshots { deleted })
     }
 
-    async fn delete(&self, name: &str) -> ApiResult<Value> {
-        self.0.delete(name).await.map_err(api_error)?;
-        Ok(json!({ "deleted": [name] }))
+    async fn delete(&self, name: &str) -> ApiResult<()> {
+        self.0.delete(name).await.map_err(api_error)
     }
 }
 
 /// A snapshot that a client waits for. Dropping it cancels the snapshot.
 struct InProgress {
     saving: Arc<Saving>,
-    /// Ends with the snapshot and its location in the bucket.
-    task: JoinHandle<ApiResult<(Listed, Option<String>)>>,
-    /// Node and folder of the snapshot, for the last line of the response.
-    place: Value,
-    /// For the last line, too.
-    warning: Option<String>,
+    task: JoinHandle<ApiResult<SavedSnapshot>>,
 }
 
 impl InProgress {
@@ -121,21 +114,14 @@ impl InProgress {
     }
 
     /// The next line of the response. After the last one there is no `Self` left.
-    async fn next(mut self) -> (ApiResult<Value>, Option<Self>) {
+    async fn next(mut self) -> (ApiResult<SaveEvent>, Option<Self>) {
         let Ok(finished) = tokio::time::timeout(PROGRESS_INTERVAL, &mut self.task).await else {
-            let progress = self.saving.progress();
-            let line = json!({ "objects": progress.objects, "written": progress.written, "checked": progress.checked });
-            return (Ok(json!({ "progress": line })), Some(self));
+            let done = self.saving.progress();
+            let progress = SaveProgress { objects: done.objects, written: done.written, checked: done.checked };
+            return (Ok(SaveEvent::Running { progress }), Some(self));
         };
         let saved = finished.unwrap_or_else(|panicked| Err(ApiError::internal(panicked)));
-        let last = saved.map(|(saved, uploaded)| {
-            let mut line = std::mem::take(&mut self.place);
-            line["snapshots"] = json!([saved]);
-            line["uploaded"] = json!(uploaded);
-            line["warning"] = json!(self.warning);
-            line
-        });
-        (last, None)
+        (saved.map(SaveEvent::Saved), None)
     }
 }
 
@@ -147,29 +133,23 @@ impl Drop for InProgress {
 
 #[cfg(test)]
 mod tests {
-    use backup::Header;
-
     use super::*;
 
-    async fn lines(outcome: Result<Listed, backup::Error>) -> Vec<ApiResult<Value>> {
+    async fn lines(outcome: Result<SavedSnapshot, backup::Error>) -> Vec<ApiResult<SaveEvent>> {
         let task = tokio::spawn(async move {
             tokio::time::sleep(PROGRESS_INTERVAL * 2 + PROGRESS_INTERVAL / 2).await;
-            outcome.map(|saved| (saved, None)).map_err(api_error)
+            outcome.map_err(api_error)
         });
-        let place = json!({ "folder": "/f" });
-        let saving = InProgress { saving: Arc::default(), task, place, warning: Some("look out".to_owned()) };
-        saving.into_stream().collect().await
+        InProgress { saving: Arc::default(), task }.into_stream().collect().await
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_waiting_client_gets_the_progress_and_the_outcome() {
-        let saved = Listed { name: "x-n-1".to_owned(), size: 1, header: Header::default(), problem: None };
-        let saved = lines(Ok(saved)).await;
-        let has_progress = |line: &ApiResult<Value>| line.as_ref().is_ok_and(|line| line["progress"].is_object());
-        assert!(saved.len() == 3 && saved[..2].iter().all(has_progress));
-        let last = saved[2].as_ref().expect("saved");
-        assert_eq!((&last["folder"], &last["warning"]), (&json!("/f"), &json!("look out")));
-        assert_eq!(last["snapshots"][0]["name"], "x-n-1");
+        let saved = lines(Ok(SavedSnapshot::default())).await;
+        assert!(matches!(
+            saved[..],
+            [Ok(SaveEvent::Running { .. }), Ok(SaveEvent::Running { .. }), Ok(SaveEvent::Saved(_))]
+        ));
         let failed = lines(Err(backup::Error::Cancelled)).await;
         assert!(failed.len() == 3 && failed[2].as_ref().is_err_and(|error| error.message().contains("cancelled")));
     }
@@ -178,7 +158,7 @@ mod tests {
     async fn a_client_that_disconnects_cancels_the_snapshot() {
         let saving = Arc::<Saving>::default();
         let task = tokio::spawn(std::future::pending());
-        let stream = InProgress { saving: saving.clone(), task, place: Value::Null, warning: None }.into_stream();
+        let stream = InProgress { saving: saving.clone(), task }.into_stream();
         assert!(!saving.is_cancelled());
         drop(stream);
         assert!(saving.is_cancelled());

@@ -1,7 +1,7 @@
 //! What this server reports about the store: to `coracle store status`, `coracle status` and `/readyz`.
 
-use serde_json::{Value, json};
-use storage::{Member, StateReport, Storage};
+use admin_api::store::{StoreMember, StoreReport, StoreStatistics};
+use storage::{StateReport, Storage};
 
 /// The version that this server reports to the others, with the commit if the build knows it.
 pub fn version() -> String {
@@ -13,46 +13,38 @@ pub fn version() -> String {
 }
 
 /// The response of `GET /v1-coracle/store`.
-pub async fn all_members(storage: &Storage) -> Value {
+pub async fn all_members(storage: &Storage) -> StoreReport {
     let mut states = storage.states().await;
     states.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     let known = storage.integrity();
-    json!({
-        "revision": known.revision,
-        "differing": known.differing,
-        "unclear": known.unclear,
-        "members": states.iter().map(|(member, report)| member_value(member, report.as_ref())).collect::<Vec<_>>(),
-    })
+    let members = states
+        .into_iter()
+        .map(|(member, report)| StoreMember::new(member.name, member.leader, report.map(statistics)))
+        .collect();
+    StoreReport { revision: known.revision, differing: known.differing, unclear: known.unclear, members }
 }
 
-fn member_value(member: &Member, report: Option<&StateReport>) -> Value {
-    let mut value = json!({ "name": member.name, "leader": member.leader, "reachable": report.is_some() });
-    if let Some(report) = report {
-        let statistics = json!({
-            "applied": report.applied,
-            "revision": report.revision,
-            "keys": report.keys,
-            "bytes": report.bytes,
-            "historyBytes": report.history_bytes,
-            "logBytes": report.log_bytes,
-            "checkpointBytes": report.checkpoint_bytes,
-            "fsyncs": report.fsyncs,
-            "checkpoints": report.checkpoints,
-            "checkpointFailures": report.checkpoint_failures,
-            "quotaBytes": report.quota_bytes,
-            "full": report.quota_alarm,
-            "digest": report.digest.map(|digest| digest.to_string()),
-            "problem": report.problem,
-            "diskProblem": report.disk_problem,
-            "unready": report.unready,
-            "version": report.version,
-            "warnings": report.warnings,
-        });
-        if let (Value::Object(value), Value::Object(statistics)) = (&mut value, statistics) {
-            value.extend(statistics);
-        }
+fn statistics(report: StateReport) -> StoreStatistics {
+    StoreStatistics {
+        applied: report.applied,
+        revision: report.revision,
+        keys: report.keys,
+        bytes: report.bytes,
+        history_bytes: report.history_bytes,
+        log_bytes: report.log_bytes,
+        checkpoint_bytes: report.checkpoint_bytes,
+        fsyncs: report.fsyncs,
+        checkpoints: report.checkpoints,
+        checkpoint_failures: report.checkpoint_failures,
+        quota_bytes: report.quota_bytes,
+        full: report.quota_alarm,
+        digest: report.digest.map(|digest| digest.to_string()),
+        problem: report.problem,
+        disk_problem: report.disk_problem,
+        unready: report.unready,
+        version: report.version,
+        warnings: report.warnings,
     }
-    value
 }
 
 /// Why this server must not serve requests: its state is wrong.

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::time::Duration;
 
+use admin_api::paths::{SERVERS_PATH, STORE_PATH};
+use admin_api::status::ClusterStatus;
 use client::{Client, raw};
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
@@ -17,38 +18,6 @@ use crate::ssh::Login;
 use crate::{Error, Program};
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(20);
-
-/// The parts of `coracle status` that decide about a restart.
-#[derive(Debug, Deserialize)]
-pub(crate) struct Status {
-    pub servers: Vec<Server>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Server {
-    pub name: String,
-    /// Its peer address.
-    pub address: String,
-    pub role: String,
-    pub ready: bool,
-    pub state: String,
-    pub may_stop: bool,
-}
-
-impl Status {
-    pub fn server(&self, name: &str) -> Option<&Server> {
-        self.servers.iter().find(|server| server.name == name)
-    }
-
-    /// Why a server must not stop now. Fewer than three voters cannot spare any, so there all must be ready instead.
-    pub fn objection(&self, name: &str) -> Option<String> {
-        let unready = self.servers.iter().filter(|other| !other.ready && other.name != name);
-        let unready: Vec<String> = unready.map(|other| format!("{} {}", other.name, other.state)).collect();
-        let may_stop = self.server(name).is_some_and(|server| server.may_stop);
-        (!may_stop && !unready.is_empty()).then(|| format!("the cluster cannot spare it: {}", unready.join(", ")))
-    }
-}
 
 /// Replaces the address in a kubeconfig that a server wrote. Also returns the old one.
 pub(crate) fn readdressed(kubeconfig: &str, address: &str) -> Option<(String, String)> {
@@ -101,10 +70,16 @@ pub(crate) fn check_kubeconfig(text: &str) -> Result<(), &'static str> {
     if is_plain { Ok(()) } else { Err("its kubeconfig is not the one that Coracle wrote") }
 }
 
+/// What `coracle status` reports on a ready server.
+async fn status_of(client: &Client) -> Option<ClusterStatus> {
+    let (servers, store) = tokio::try_join!(raw::get(client, SERVERS_PATH), raw::get(client, STORE_PATH)).ok()?;
+    Some(ClusterStatus::new(&serde_json::from_str(&servers).ok()?, &serde_json::from_str(&store).ok()?, true))
+}
+
 /// The API of whichever server answers.
 pub(crate) struct Api<'a> {
     servers: Vec<&'a Machine>,
-    pub program: Program,
+    program: Program,
     tunnels: Mutex<BTreeMap<usize, Tunnelled>>,
     /// The last server that answered.
     current: Mutex<Option<(&'a Machine, Client)>>,
@@ -116,7 +91,7 @@ impl<'a> Api<'a> {
     }
 
     /// Finds a ready server, and returns its view.
-    pub async fn status(&self) -> Result<Status, Error> {
+    pub async fn status(&self) -> Result<ClusterStatus, Error> {
         let (mut tunnels, mut last) = (self.tunnels.lock().await, Error::NoServer);
         for (at, server) in self.servers.iter().enumerate() {
             let opened = match tunnels.remove(&at) {
@@ -127,8 +102,7 @@ impl<'a> Api<'a> {
             let client = tunnel.client.clone();
             let asking = async {
                 raw::get(&client, "/readyz").await.map_err(|error| raw::root_cause(&error))?;
-                let status = (self.program.status)(client.clone()).await.unwrap_or_default();
-                serde_json::from_value::<Status>(status).map_err(|_| "it reports no status".to_owned())
+                status_of(&client).await.ok_or_else(|| "it reports no status".to_owned())
             };
             match tokio::time::timeout(REQUEST_LIMIT, asking).await.unwrap_or_else(|_| Err("no answer".to_owned())) {
                 Ok(status) => {
@@ -176,23 +150,6 @@ impl<'a> Api<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_server_stops_only_if_the_others_can_go_on() {
-        let server = |name: &str, ready, may_stop| Server {
-            name: name.to_owned(),
-            address: String::new(),
-            role: String::new(),
-            ready,
-            state: "does not answer".to_owned(),
-            may_stop,
-        };
-        let status =
-            Status { servers: vec![server("a", true, false), server("b", true, false), server("c", false, true)] };
-        assert_eq!(status.objection("a").as_deref(), Some("the cluster cannot spare it: c does not answer"));
-        assert_eq!(status.objection("c"), None);
-        assert_eq!(Status { servers: vec![server("a", true, false)] }.objection("a"), None);
-    }
 
     #[test]
     fn a_machine_cannot_make_its_kubeconfig_run_a_program() {

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use admin_api::paths::server_path;
+use admin_api::status::ClusterStatus;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use serde_json::{Map, Value, json};
 
-use crate::api::{Api, Status};
+use crate::api::Api;
 use crate::facts::{CHANGING, JOINING};
 use crate::file::config_text;
 use crate::fleet::{Survey, api_address};
@@ -51,7 +53,7 @@ impl<'a> Run<'a> {
     }
 
     /// Lets each machine check the archive and its settings, and the user confirm the loss of outdated data.
-    async fn check(&self, status: Option<&Result<Status, Error>>) -> Result<(), Error> {
+    async fn check(&self, status: Option<&Result<ClusterStatus, Error>>) -> Result<(), Error> {
         let is_running =
             |step: &&Step<'_>| step.machine.is_server && step.facts.is_member() && step.facts.running.is_some();
         let mut problems = Vec::new();
@@ -270,7 +272,7 @@ impl<'a> Run<'a> {
     }
 
     async fn remove(&self, name: &str, is_server: bool) -> Result<(), Error> {
-        let Fleet { say, program, .. } = self.fleet;
+        let say = self.fleet.say;
         let question = format!("{name} is not in the file. Evict its pods and remove it from the cluster?");
         if !self.fleet.is_confirmed(&question).await {
             say(&format!("{name} is not in the file, but stays in the cluster; confirm its removal, or give --yes"));
@@ -279,10 +281,7 @@ impl<'a> Run<'a> {
         self.fleet.until(async || self.api.drain(name).await).await?;
         if is_server {
             // The cluster refuses if it would lose its majority.
-            self.api
-                .send("DELETE", &format!("{}/{name}", program.servers_path), &Value::Null, &[404])
-                .await
-                .map(drop)?;
+            self.api.send("DELETE", &server_path(name), &Value::Null, &[404]).await.map(drop)?;
         }
         self.api.delete_node(name).await?;
         say(&format!("{name} is removed from the cluster; run coracle-uninstall on it"));

@@ -271,8 +271,6 @@ mod tests {
             settings: |_, _| Err(String::new()),
             store_ids: |_| None,
             parse_taint: |text| Ok(text.into()),
-            status: |_| Box::pin(async { None }),
-            servers_path: "",
         };
         ClusterFile::parse(text, Path::new("in/cluster.yaml"), program)
     }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use admin_api::status::ClusterStatus;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{Api, Status, check_kubeconfig, readdressed};
+use crate::api::{Api, check_kubeconfig, readdressed};
 use crate::facts::Facts;
 use crate::file::{Machine, host_and_port};
 use crate::lock::Locks;
@@ -33,7 +34,7 @@ pub(crate) struct Survey<'a> {
     pub steps: Vec<Step<'a>>,
     pub api: Api<'a>,
     /// `None` if no server runs.
-    pub status: Option<Result<Status, Error>>,
+    pub status: Option<Result<ClusterStatus, Error>>,
 }
 
 impl Fleet<'_> {
@@ -168,7 +169,7 @@ impl Fleet<'_> {
     pub(crate) async fn strangers(
         &self,
         api: &Api<'_>,
-        status: &Status,
+        status: &ClusterStatus,
         steps: &[Step<'_>],
     ) -> Result<Vec<String>, Error> {
         let mut names = api.node_names().await?;
@@ -240,7 +241,7 @@ impl Fleet<'_> {
 }
 
 /// `HOST:PORT` at which other machines reach a server's API. It may differ from its address for SSH.
-pub(crate) fn api_address(server: &Machine, places: &Places, status: &Status) -> Result<String, Error> {
+pub(crate) fn api_address(server: &Machine, places: &Places, status: &ClusterStatus) -> Result<String, Error> {
     let member =
         status.server(&places.node_name).ok_or_else(|| server.login.error("it is no member of the cluster"))?;
     Ok(joined(host_and_port(&member.address).0, &places.api_port))

@@ -1,9 +1,12 @@
 //! The cluster's view of the machines. A service that runs proves nothing: the cluster may refuse it, or not reach it.
 
+use admin_api::paths::SERVERS_PATH;
+use admin_api::servers::ServerList;
+use admin_api::status::ClusterStatus;
 use futures::{StreamExt as _, stream};
 
 use crate::Error;
-use crate::api::{Api, Status};
+use crate::api::Api;
 use crate::plan::{Action, Health, Step};
 
 /// How many nodes are checked at once.
@@ -11,7 +14,11 @@ pub(crate) const CHECKS_AT_ONCE: usize = 8;
 
 impl Api<'_> {
     /// Fails unless the machine works as a server and as a node, as far as it is one.
-    pub async fn check_machine(&self, Step { machine, facts, .. }: &Step<'_>, status: &Status) -> Result<(), Error> {
+    pub async fn check_machine(
+        &self,
+        Step { machine, facts, .. }: &Step<'_>,
+        status: &ClusterStatus,
+    ) -> Result<(), Error> {
         let own = status.server(&facts.name);
         if machine.is_server && !own.is_some_and(|own| own.ready) {
             let state = own.map_or("is no member", |own| &own.state);
@@ -21,7 +28,7 @@ impl Api<'_> {
     }
 
     /// Adds the cluster's view to the steps.
-    pub async fn review(&self, steps: &mut [Step<'_>], status: &Status) -> Result<(), Error> {
+    pub async fn review(&self, steps: &mut [Step<'_>], status: &ClusterStatus) -> Result<(), Error> {
         let members = self.member_ids().await?;
         for step in steps.iter_mut().filter(|step| step.is(Action::Start, true) && !members.is_empty()) {
             if step.store_ids().is_some_and(|ids| !members.contains(&ids.member)) {
@@ -39,7 +46,8 @@ impl Api<'_> {
 
     /// The IDs of the servers that are members.
     async fn member_ids(&self) -> Result<Vec<u64>, Error> {
-        let servers = self.get(self.program.servers_path).await?;
-        Ok(servers["members"].as_array().into_iter().flatten().filter_map(|member| member["id"].as_u64()).collect())
+        let servers: Option<ServerList> =
+            serde_json::from_value(self.get(SERVERS_PATH).await?).map_err(|error| Error::Api(error.to_string()))?;
+        Ok(servers.unwrap_or_default().members.iter().map(|member| member.id).collect())
     }
 }

@@ -44,8 +44,4 @@ pub struct Program {
     pub store_ids: fn(&str) -> Option<StoreIds>,
     /// Turns `KEY=VALUE:EFFECT` into a Node's taint.
     pub parse_taint: fn(&str) -> Result<serde_json::Value, String>,
-    /// The output of `coracle status -o json`, if the server answers.
-    pub status: fn(client::Client) -> futures::future::BoxFuture<'static, Option<serde_json::Value>>,
-    /// The path at which the API has the servers.
-    pub servers_path: &'static str,
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use auth::bootstrap::joining::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH};
+use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH, server_path};
 use client::balanced::server_address;
 use client::{Balanced, Client, Servers, raw};
 use pki::JoinToken;
@@ -162,7 +162,7 @@ impl ClusterClient {
 
     /// Asks the cluster to make the server `name` a member.
     pub async fn request_membership(&self, name: &str, request: &MemberRequest) -> Result<(), Error> {
-        self.post(&format!("{SERVERS_PATH}/{name}"), serde_json::to_value(request)?).await.map(drop)
+        self.post(&server_path(name), serde_json::to_value(request)?).await.map(drop)
     }
 
     async fn post(&self, path: &str, body: Value) -> Result<Value, Error> {

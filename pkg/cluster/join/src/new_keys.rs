@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::bootstrap::joining::CONFIG_PATH;
+use admin_api::paths::CONFIG_PATH;
 use client::{Client, Informers, Scope, raw};
 use component_base::Shutdown;
 use k8s_openapi::api::core::v1::Node;

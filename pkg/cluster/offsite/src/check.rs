@@ -6,18 +6,16 @@
 
 use std::time::Duration;
 
+use admin_api::snapshots::{BackupCheck, UNSAFE_RESTORE};
 use backup::SnapshotKeeper;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
-use serde::Serialize;
 
 use crate::lines::Id;
 use crate::segments::{self, Segment, Stored};
 use crate::snapshots::{PARALLEL, Remote};
 use crate::{Bucket, Error, Offsite, Survey};
 
-/// Every problem of a check begins with this.
-pub const PREFIX: &str = "a restore from the bucket is not safe: ";
 /// A client waits no longer for a check.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// A thorough check downloads snapshots up to this size, and as much of the newest segments.
@@ -27,17 +25,6 @@ const REREAD_SEGMENTS: usize = 64;
 const BASE_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Segments without a checksum lead to a new base, but not more often than this.
 const BASE_AGE_MIN: Duration = Duration::from_secs(5 * 60);
-
-/// The result of a check, for `coracle status`.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Verdict {
-    pub location: String,
-    pub checked_at: String,
-    /// The time of the last write that a restore would contain.
-    pub restores_to: Option<String>,
-    pub problems: Vec<String>,
-}
 
 #[derive(Default)]
 pub(crate) struct Finding {
@@ -72,14 +59,14 @@ impl Finding {
         [empty, self.rivalry.clone(), self.damage.clone()]
             .into_iter()
             .flatten()
-            .map(|why| format!("{PREFIX}{why}"))
+            .map(|why| format!("{UNSAFE_RESTORE}{why}"))
             .collect()
     }
 }
 
 impl Offsite {
     /// Checks the bucket as it is now. The uploader then mends what it can.
-    pub async fn check(&self, keeper: &SnapshotKeeper) -> Verdict {
+    pub async fn check(&self, keeper: &SnapshotKeeper) -> BackupCheck {
         let (location, checked_at) = (self.bucket.location(""), format!("{:.0}", Timestamp::now()));
         let checking = async { self.examine(keeper, &self.bucket.survey().await?, true).await };
         let outcome = tokio::time::timeout(ANSWER_LIMIT, checking).await;
@@ -87,13 +74,13 @@ impl Offsite {
             outcome.unwrap_or_else(|_| Err(Error::Timeout { location: location.clone(), limit: ANSWER_LIMIT }));
         let (problems, reached) = match outcome {
             Ok(finding) => (finding.problems(&self.bucket), finding.reached),
-            Err(error) => (vec![format!("{PREFIX}{error}")], None),
+            Err(error) => (vec![format!("{UNSAFE_RESTORE}{error}")], None),
         };
         if !problems.is_empty() || !keeper.health().problems().borrow().is_empty() {
             self.signals.note_finding();
         }
         let reached = reached.filter(|_| problems.is_empty()).and_then(|time| Timestamp::from_second(time).ok());
-        Verdict { location, checked_at, restores_to: reached.map(|time| time.to_string()), problems }
+        BackupCheck { location, checked_at, restores_to: reached.map(|time| time.to_string()), problems }
     }
 
     pub(crate) async fn examine(

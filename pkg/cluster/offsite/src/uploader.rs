@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use admin_api::snapshots::UNSAFE_RESTORE;
 use backup::SnapshotKeeper;
 use backup::schedule::{self, Schedule};
 use component_base::backoff::{Backoff, exponential_delay};
@@ -15,7 +16,7 @@ use jiff::Timestamp;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Instant;
 
-use crate::check::{Finding, PREFIX};
+use crate::check::Finding;
 use crate::snapshots::BASE;
 use crate::{Error, Offsite, Survey, upload};
 
@@ -108,7 +109,7 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         let (survey, finding) = match self.look(checks, pacing).await {
             Ok(seen) => seen,
             Err(error) => {
-                self.publish(is_leader, &[format!("{PREFIX}{error}")]);
+                self.publish(is_leader, &[format!("{UNSAFE_RESTORE}{error}")]);
                 self.note_upload(Some(&error));
                 return Next::Retry;
             }
@@ -162,8 +163,8 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     /// Logs new problems and writes Events for them.
     fn announce(&self, finding: Finding, pacing: &mut Pacing) {
         let tell = |reason: &str, message: &str| {
-            tracing::error!("{PREFIX}{message}");
-            (self.report)(reason, &format!("{PREFIX}{message}"));
+            tracing::error!("{UNSAFE_RESTORE}{message}");
+            (self.report)(reason, &format!("{UNSAFE_RESTORE}{message}"));
         };
         if let Some(message) = finding.rivalry.as_ref().filter(|_| pacing.last.rivalry.is_none()) {
             tell("BackupLineConflict", message);

@@ -2,12 +2,10 @@
 
 use std::borrow::Cow;
 
+use admin_api::paths::SNAPSHOTS_PATH;
 use http::Method;
 
 use super::query::Query;
-
-/// The endpoint to list, save and delete snapshots. To save one can take long.
-pub const SNAPSHOTS_PATH: &str = "/v1-coracle/snapshots";
 
 /// The parsed path and method of a request.
 #[derive(Debug, Default)]

@@ -1,44 +1,53 @@
 //! Endpoints for machines that join the cluster, and for administrators who manage its servers.
 //!
-//! | Method and path | Allowed for | Purpose |
-//! |---|---|---|
-//! | `GET /cacerts` | anyone | the certificate of the servers' authority, PEM |
-//! | `GET /v1-coracle/config` | holders of a token, nodes | the settings that an agent needs |
-//! | `GET /v1-coracle/servers` | administrators | the servers of the cluster |
-//! | `POST /v1-coracle/servers` | the server token | compares settings; returns the keys that all servers share |
-//! | `POST /v1-coracle/servers/NAME` | the server token | adds a server that is ready to receive the state |
-//! | `DELETE /v1-coracle/servers/NAME` | administrators | removes a server |
-//! | `GET /v1-coracle/store` | administrators | statistics of the store on all servers |
-//! | `GET /v1-coracle/keys` | administrators | the state of certificates and keys on all servers |
-//! | `POST /v1-coracle/keys` | administrators | begins to replace some of them |
+//! `auth::bootstrap::joining` has the roles of joining machines. Everything else is for administrators.
 
+use std::sync::{Arc, LazyLock};
+
+use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, KEYS_PATH, SERVERS_PATH, STORE_PATH, server_path};
+use admin_api::servers::ChangedServer;
 use apimachinery::status::Details;
 use apimachinery::{ApiError, ApiResult};
 use auth::authn::join_token::SERVER_USER;
-use auth::bootstrap::joining::{AUTHORITY_PATH, CONFIG_PATH, KEYS_PATH, SERVERS_PATH, STORE_PATH};
+use axum::Extension;
+use axum::body::Body;
+use axum::routing::{get, post};
 use http::request::Parts;
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 use serde_json::Value;
 
+use super::admin_router::{AdminCall, AdminRouter, HandlerResult, NAME, name_in, read_message, reply};
 use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
-use crate::state::{Context, State, method_not_allowed};
+use crate::state::joining::Joining;
+use crate::state::{Context, State};
+
+type JoinCall = Extension<AdminCall<Arc<dyn Joining>>>;
+
+static ROUTER: LazyLock<AdminRouter> = LazyLock::new(|| {
+    AdminRouter::default()
+        .route(AUTHORITY_PATH, get(async |call: JoinCall| respond::text(StatusCode::OK, call.api.authority())))
+        .route(CONFIG_PATH, get(async |call: JoinCall| reply(call.api.config())))
+        .route(SERVERS_PATH, get(async |call: JoinCall| reply(call.api.servers().await?)).post(admit_server))
+        .route(&server_path(NAME), post(add_server).delete(remove_server))
+        .route(STORE_PATH, get(async |call: JoinCall| reply(call.api.store().await?)))
+        .route(KEYS_PATH, get(async |call: JoinCall| reply(call.api.keys().await?)).post(rotate_keys))
+});
 
 /// Returns true for the paths of this module.
 pub fn is_path(path: &str) -> bool {
-    path == AUTHORITY_PATH
-        || path == CONFIG_PATH
-        || path == SERVERS_PATH
-        || path == STORE_PATH
-        || path == KEYS_PATH
-        || server_name(path).is_some()
+    ROUTER.has(path)
+}
+
+pub async fn serve(context: &Context<'_>, _path: &str, body: RequestBody) -> ApiResult<Response> {
+    Box::pin(ROUTER.serve(context, context.server.config.joining.clone(), body)).await
 }
 
 /// The response to joining machines while this server starts. Roles and tokens are not loaded yet, so authorization
 /// would refuse them.
 pub fn not_yet(server: &State, parts: &Parts) -> Option<ApiError> {
     let path = parts.uri.path();
-    let asks_for_servers = path == SERVERS_PATH || server_name(path).is_some();
+    let asks_for_servers = path.starts_with(SERVERS_PATH) && is_path(path);
     let of_joiners = matches!(path, AUTHORITY_PATH | CONFIG_PATH) || (asks_for_servers && parts.method == Method::POST);
     let joining = server.config.joining.as_ref().filter(|_| of_joiners)?;
     if server.readiness.is_started() && joining.has_started() {
@@ -48,59 +57,46 @@ pub fn not_yet(server: &State, parts: &Parts) -> Option<ApiError> {
     Some(ApiError::service_unavailable("the server is starting").with_details(again))
 }
 
-fn server_name(path: &str) -> Option<&str> {
-    path.strip_prefix(SERVERS_PATH)?.strip_prefix('/').filter(|name| !name.is_empty() && !name.contains('/'))
+/// Compares settings, and returns the keys that all servers share.
+async fn admit_server(call: JoinCall, parts: Parts, body: Body) -> HandlerResult {
+    let request = joiner(&call.server, &parts, body).await?;
+    let keys = call.api.admit(&request);
+    let refused = keys.as_ref().err().map(|error| error.message().to_owned());
+    // Every request for the cluster's keys is logged, whether it succeeds or not.
+    tracing::info!(joiner = request["name"].as_str(), refused, "server requested the keys of the cluster");
+    reply(keys?)
 }
 
-pub async fn serve(context: &Context<'_>, path: &str, body: RequestBody) -> ApiResult<Response> {
-    let Some(joining) = &context.server.config.joining else { return Err(ApiError::page_not_found()) };
-    let method = &context.parts.method;
-    let answer = match (method, path, server_name(path)) {
-        (&Method::GET, AUTHORITY_PATH, _) => return Ok(respond::text(StatusCode::OK, joining.authority())),
-        (&Method::GET, CONFIG_PATH, _) => joining.config(),
-        (&Method::GET, SERVERS_PATH, _) => joining.servers().await?,
-        (&Method::GET, STORE_PATH, _) => joining.store().await?,
-        (&Method::GET, KEYS_PATH, _) => joining.keys().await?,
-        (&Method::POST, KEYS_PATH, _) => {
-            let request = json_of(body).await?;
-            joining.rotate(&request)?;
-            tracing::info!(%request, user = context.user.name, "replacing keys of the cluster");
-            request
-        }
-        (&Method::POST, SERVERS_PATH, _) => {
-            let request = joiner(context, body).await?;
-            let answer = joining.admit(&request);
-            let refused = answer.as_ref().err().map(|error| error.message().to_owned());
-            // Every request for the cluster's keys is logged, whether it succeeds or not.
-            tracing::info!(joiner = request["name"].as_str(), refused, "server requested the keys of the cluster");
-            answer?
-        }
-        (&Method::POST, _, Some(name)) => {
-            let request = joiner(context, body).await?;
-            tracing::info!(joiner = name, "server requests to join the cluster");
-            joining.add(name, &request).await?
-        }
-        (&Method::DELETE, _, Some(name)) => {
-            tracing::info!(server = name, user = context.user.name, "removing a server");
-            joining.remove(name).await?
-        }
-        _ => return Err(method_not_allowed()),
-    };
-    Ok(respond::json(StatusCode::OK, &answer))
+/// Adds a server that is ready to receive the state.
+async fn add_server(call: JoinCall, parts: Parts, body: Body) -> HandlerResult {
+    let request = joiner(&call.server, &parts, body).await?;
+    let name = name_in(&parts.uri);
+    tracing::info!(joiner = name, "server requests to join the cluster");
+    call.api.add(name, &request).await?;
+    reply(ChangedServer { name: name.to_owned() })
+}
+
+async fn remove_server(call: JoinCall, uri: Uri) -> HandlerResult {
+    let name = name_in(&uri);
+    tracing::info!(server = name, user = call.user.name, "removing a server");
+    call.api.remove(name).await?;
+    reply(ChangedServer { name: name.to_owned() })
+}
+
+async fn rotate_keys(call: JoinCall, body: Body) -> HandlerResult {
+    let request: Value = read_message(body).await?;
+    call.api.rotate(&request)?;
+    tracing::info!(%request, user = call.user.name, "replacing keys of the cluster");
+    reply(request)
 }
 
 /// Reads the request of a joining server. It must have the server token itself: roles and impersonation are not enough.
-async fn joiner(context: &Context<'_>, body: RequestBody) -> ApiResult<Value> {
-    let token = auth::authn::bearer_of(context.parts);
-    let verified = token.and_then(|token| context.server.config.tokens.review(&token, &[]).ok().flatten());
+async fn joiner(server: &State, parts: &Parts, body: Body) -> ApiResult<Value> {
+    let token = auth::authn::bearer_of(parts);
+    let verified = token.and_then(|token| server.config.tokens.review(&token, &[]).ok().flatten());
     if verified.is_none_or(|verified| verified.user.name != SERVER_USER) {
         let why = "servers need the server token to join: see server/token in the data folder of a server".to_owned();
         return Err(ApiError::new(403, "Forbidden", why));
     }
-    json_of(body).await
-}
-
-async fn json_of(body: RequestBody) -> ApiResult<Value> {
-    let bytes = body.read().await?;
-    serde_json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("not JSON: {error}")))
+    read_message(body).await
 }

@@ -1,10 +1,13 @@
 //! The interface to the process that runs this server, for requests about the servers of the cluster.
 
+use admin_api::servers::ServerList;
+use admin_api::store::StoreReport;
 use apimachinery::ApiResult;
 use async_trait::async_trait;
 use serde_json::Value;
 
-/// Implemented by the process that runs this server.
+/// Implemented by the process that runs this server. Each `Value` is a message of `join::protocol` or `rotation`: these
+/// crates are clients of the API, so the API server does not depend on them.
 #[async_trait]
 pub trait Joining: Send + Sync {
     /// The certificate of the servers' authority, PEM.
@@ -22,10 +25,10 @@ pub trait Joining: Send + Sync {
     fn admit(&self, request: &Value) -> ApiResult<Value>;
 
     /// Adds the server `name` to the members of the store.
-    async fn add(&self, name: &str, request: &Value) -> ApiResult<Value>;
+    async fn add(&self, name: &str, request: &Value) -> ApiResult<()>;
 
     /// All members of the store.
-    async fn servers(&self) -> ApiResult<Value>;
+    async fn servers(&self) -> ApiResult<ServerList>;
 
     /// Names of servers that do not respond, if there is no majority.
     async fn missing(&self) -> Vec<String>;
@@ -34,10 +37,10 @@ pub trait Joining: Send + Sync {
     fn has_started(&self) -> bool;
 
     /// Removes the server `name` from the members.
-    async fn remove(&self, name: &str) -> ApiResult<Value>;
+    async fn remove(&self, name: &str) -> ApiResult<()>;
 
     /// Statistics of the store on all servers.
-    async fn store(&self) -> ApiResult<Value>;
+    async fn store(&self) -> ApiResult<StoreReport>;
 
     /// The state of certificates and keys on all servers, without anything secret.
     async fn keys(&self) -> ApiResult<Value>;

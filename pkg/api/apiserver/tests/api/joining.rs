@@ -34,9 +34,51 @@ async fn anonymous_clients_can_only_read_the_authority() {
     assert_eq!(joiner.get(SERVERS).await.code, 403);
     let other = api.as_user(UserInfo::new("system:bootstrap:abcdeg", ["system:bootstrappers"]));
     assert_eq!(other.get("/v1-coracle/config").await.code, 403, "a token for another purpose");
-    assert_eq!(api.get(SERVERS).await.expect(200)["kind"], "servers");
+    assert_eq!(api.get(SERVERS).await.expect(200)["answeredBy"], 7);
     assert_eq!(api.get("/v1-coracle/other").await.code, 404);
     assert_eq!(api.delete("/cacerts").await.code, 405);
+}
+
+#[tokio::test]
+async fn router_and_authorizer_read_a_path_alike() {
+    let api = Api::start().await;
+    let paths =
+        ["config", "servers", "store", "keys", "snapshots", "snapshots/check"].map(|end| format!("/v1-coracle/{end}"));
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    let metadata = json!({ "name": "reader" });
+    let role = json!({ "metadata": metadata, "rules": [{ "verbs": ["get"], "nonResourceURLs": paths }] });
+    api.post(&format!("{rbac}/clusterroles"), &role).await.expect(201);
+    let binding = json!({
+        "metadata": metadata, "subjects": [{ "kind": "User", "name": "reader" }],
+        "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "reader" },
+    });
+    api.post(&format!("{rbac}/clusterrolebindings"), &binding).await.expect(201);
+    let reader = api.as_user(UserInfo::new("reader", ["system:authenticated"]));
+    for path in paths.iter().map(String::as_str).chain(["/cacerts"]) {
+        assert_eq!(reader.get(&format!("{path}?a=/b")).await.code, 200, "{path}");
+        // Each is another path to the authorizer, so it must be another one to the router.
+        let (parent, last) = path.rsplit_once('/').unwrap();
+        let encoded = path.replacen('c', "%63", 1);
+        for other in [format!("{path}/"), format!("{parent}//{last}"), format!("{parent}/x/../{last}"), encoded] {
+            assert_eq!((reader.get(&other).await.code, api.get(&other).await.code), (403, 404), "{other}");
+        }
+        assert_eq!(ask(&reader, "HEAD", path, "", &[]).await.code, 403, "{path}");
+        assert_eq!(ask(&api, "HEAD", path, "", &[]).await.code, 405, "{path}");
+        assert_eq!(ask(&api, "PUT", path, "", &[]).await.expect(405)["reason"], "MethodNotAllowed", "{path}");
+    }
+    for name in ["%731", "a%2Fb", "check", "checked"] {
+        assert_eq!(api.delete(&format!("{SERVERS}/{name}")).await.expect(200)["name"], name);
+        assert_eq!(api.delete(&format!("/v1-coracle/snapshots/{name}")).await.expect(200)["deleted"][0], name);
+    }
+}
+
+#[tokio::test]
+async fn bodies_have_the_limit_and_the_errors_of_the_api() {
+    let api = Api::start().await;
+    let post = async |body: String| api.send_bytes("POST", "/v1-coracle/snapshots", "text/plain", body).await;
+    assert!(post("{".to_owned()).await.refused(400).starts_with("not JSON: "));
+    assert_eq!(post("{}".to_owned()).await.refused(400), "missing field `name`");
+    assert!(post(" ".repeat(4 << 20)).await.refused(413).ends_with("limit is 3145728"));
 }
 
 #[tokio::test]
@@ -63,7 +105,7 @@ async fn joining_machines_are_told_to_retry_during_startup() {
             assert_eq!(answer.refused(503), "the server is starting", "{path} {token}");
         }
     }
-    assert_eq!(api.get(SERVERS).await.expect(200)["kind"], "servers", "administrators see missing servers");
+    assert_eq!(api.get(SERVERS).await.expect(200)["answeredBy"], 7, "administrators see missing servers");
     api.server.start().await.unwrap();
     assert_eq!(ask(&api, "POST", SERVERS, "server-token", &[]).await.code, 200);
 }

@@ -11,16 +11,16 @@ const PATH: &str = "/v1-coracle/snapshots";
 async fn only_administrators_can_use_snapshots() {
     let api = Api::start().await;
     let request = json!({ "name": "before-upgrade", "retention": 2 });
-    assert_eq!(api.get(PATH).await.expect(200)["kind"], "list");
-    assert_eq!(api.send_json("DELETE", PATH, &request).await.expect(200)["retention"], 2);
-    assert_eq!(api.delete(&format!("{PATH}/x-n-1")).await.expect(200)["name"], "x-n-1");
+    assert_eq!(api.get(PATH).await.expect(200)["snapshots"], json!([]));
+    assert_eq!(api.send_json("DELETE", PATH, &request).await.expect(200)["deleted"][0], "before-upgrade-2");
+    assert_eq!(api.delete(&format!("{PATH}/x-n-1")).await.expect(200)["deleted"][0], "x-n-1");
     assert_eq!(api.get(&format!("{PATH}/x-n-1")).await.code, 405);
     assert_eq!(api.get(&format!("{PATH}/a/b")).await.code, 404);
 
     let asked = api.request("POST", PATH).body(request.to_string().into()).unwrap();
     let mut lines = Events::of(api.send(asked).await);
-    assert_eq!(lines.next().await.unwrap()["progress"], 1);
-    assert_eq!(lines.next().await.unwrap()["name"], "before-upgrade");
+    assert_eq!(lines.next().await.unwrap()["progress"]["objects"], 1);
+    assert_eq!(lines.next().await.unwrap()["snapshots"][0], "before-upgrade");
     assert!(lines.next().await.is_none());
 
     let others = [
@@ -41,16 +41,18 @@ async fn only_administrators_can_use_snapshots() {
 async fn saving_reports_progress_and_a_final_error() {
     let api = Api::start().await;
     let path = format!("{PATH}?timeout=1ms");
-    for (name, expected) in [("nightly", "saved"), ("full-disk", "Status")] {
+    for (name, field, expected) in
+        [("nightly", "snapshots", json!(["nightly"])), ("full-disk", "kind", json!("Status"))]
+    {
         let asked = api.request("POST", &path).body(json!({ "name": name }).to_string().into()).unwrap();
         let mut lines = Events::of(api.send(asked).await);
-        assert_eq!(lines.next().await.unwrap()["progress"], 1, "{name}");
-        assert_eq!(lines.next().await.unwrap()["kind"], expected, "{name}");
+        assert_eq!(lines.next().await.unwrap()["progress"]["objects"], 1, "{name}");
+        assert_eq!(lines.next().await.unwrap()[field], expected, "{name}");
     }
     let asked = api.request("POST", PATH).body(json!({ "name": "late" }).to_string().into()).unwrap();
     let mut lines = Events::of(api.send(asked).await);
     api.shutdown.trigger();
     while let Some(line) = lines.next().await {
-        assert_ne!(line["kind"], "saved", "shutdown does not wait for a snapshot");
+        assert!(line["snapshots"].is_null(), "shutdown does not wait for a snapshot");
     }
 }

@@ -5,6 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use admin_api::servers::ServerList;
+use admin_api::snapshots::{
+    DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
+};
+use admin_api::store::StoreReport;
 use apimachinery::UserInfo;
 use apiserver::{ChainHook, Config, InProcess, Server};
 use auth::authn::{Authenticator, BearerToken, StaticTokens, Union, X509};
@@ -56,20 +61,20 @@ impl apiserver::Joining for FakeHost {
         Ok(serde_json::json!({ "kind": "keys" }))
     }
 
-    async fn add(&self, name: &str, _: &Value) -> apimachinery::ApiResult<Value> {
-        Ok(serde_json::json!({ "kind": "member", "name": name }))
+    async fn add(&self, _: &str, _: &Value) -> apimachinery::ApiResult<()> {
+        Ok(())
     }
 
-    async fn servers(&self) -> apimachinery::ApiResult<Value> {
-        Ok(serde_json::json!({ "kind": "servers" }))
+    async fn servers(&self) -> apimachinery::ApiResult<ServerList> {
+        Ok(ServerList { answered_by: 7, ..ServerList::default() })
     }
 
     async fn missing(&self) -> Vec<String> {
         Vec::new()
     }
 
-    async fn store(&self) -> apimachinery::ApiResult<Value> {
-        Ok(serde_json::json!({ "kind": "store" }))
+    async fn store(&self) -> apimachinery::ApiResult<StoreReport> {
+        Ok(StoreReport::default())
     }
 
     fn has_started(&self) -> bool {
@@ -92,8 +97,8 @@ impl apiserver::Joining for FakeHost {
         Ok(())
     }
 
-    async fn remove(&self, name: &str) -> apimachinery::ApiResult<Value> {
-        Ok(serde_json::json!({ "kind": "member", "name": name }))
+    async fn remove(&self, _: &str) -> apimachinery::ApiResult<()> {
+        Ok(())
     }
 }
 
@@ -102,15 +107,15 @@ struct FakeSnapshots;
 
 #[async_trait::async_trait]
 impl apiserver::snapshots::Snapshots for FakeSnapshots {
-    async fn list(&self) -> apimachinery::ApiResult<Value> {
-        Ok(serde_json::json!({ "kind": "list" }))
+    async fn list(&self) -> apimachinery::ApiResult<SnapshotList> {
+        Ok(SnapshotList::default())
     }
 
-    async fn save(&self, request: &Value) -> apimachinery::ApiResult<apiserver::snapshots::Saving> {
-        let progress = serde_json::json!({ "progress": 1 });
-        let last = match request["name"].as_str() {
-            Some("full-disk") => Err(apimachinery::ApiError::internal("no space left")),
-            name => Ok(serde_json::json!({ "kind": "saved", "name": name })),
+    async fn save(&self, request: SaveRequest) -> apimachinery::ApiResult<apiserver::snapshots::Saving> {
+        let progress = SaveEvent::Running { progress: SaveProgress { objects: 1, ..SaveProgress::default() } };
+        let last = match request.name.as_str() {
+            "full-disk" => Err(apimachinery::ApiError::internal("no space left")),
+            name => Ok(SaveEvent::Saved(SavedSnapshot { snapshots: vec![name.into()], ..SavedSnapshot::default() })),
         };
         let slowly = async move {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -119,12 +124,12 @@ impl apiserver::snapshots::Snapshots for FakeSnapshots {
         Ok(futures::stream::iter([Ok(progress)]).chain(futures::stream::once(slowly)).boxed())
     }
 
-    async fn prune(&self, request: &Value) -> apimachinery::ApiResult<Value> {
-        Ok(serde_json::json!({ "kind": "pruned", "retention": request["retention"] }))
+    async fn prune(&self, request: PruneRequest) -> apimachinery::ApiResult<DeletedSnapshots> {
+        Ok(DeletedSnapshots { deleted: vec![format!("{}-{}", request.name, request.retention)] })
     }
 
-    async fn delete(&self, name: &str) -> apimachinery::ApiResult<Value> {
-        Ok(serde_json::json!({ "kind": "deleted", "name": name }))
+    async fn delete(&self, _: &str) -> apimachinery::ApiResult<()> {
+        Ok(())
     }
 }
 

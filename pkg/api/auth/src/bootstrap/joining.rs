@@ -1,22 +1,12 @@
 //! Permissions of joining machines, and of the loops that admit them. These roles are Coracle's own: upstream leaves
 //! this to installers.
 
+use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH};
+
 use super::table::{BindingRow, EVENTS, RoleRow, URLS, Who, role};
 use crate::authn::join_token::SERVER_USER;
 
 pub use crate::authn::join_token::NODE_TOKENS;
-
-/// Joining agents read the cluster's settings here.
-pub const CONFIG_PATH: &str = "/v1-coracle/config";
-/// Joining servers get the shared settings and keys here, and ask to become members.
-pub const SERVERS_PATH: &str = "/v1-coracle/servers";
-/// Administrators read the state of the store here.
-pub const STORE_PATH: &str = "/v1-coracle/store";
-/// The state of certificates and keys, and their replacement.
-pub const KEYS_PATH: &str = "/v1-coracle/keys";
-/// Anyone may read the certificates of the servers' authority here. Joining machines verify them with the hash in their
-/// token.
-pub const AUTHORITY_PATH: &str = "/cacerts";
 
 /// The user that enforces network policies on a server's own node.
 pub const NETWORK_POLICY_USER: &str = "system:coracle:network-policy";

@@ -1,0 +1,25 @@
+//! The paths of the admin API.
+
+/// Joining agents read the cluster's settings here.
+pub const CONFIG_PATH: &str = "/v1-coracle/config";
+/// Joining servers get the shared settings and keys here, and ask to become members.
+pub const SERVERS_PATH: &str = "/v1-coracle/servers";
+/// Administrators read the state of the store here.
+pub const STORE_PATH: &str = "/v1-coracle/store";
+/// The state of certificates and keys, and their replacement.
+pub const KEYS_PATH: &str = "/v1-coracle/keys";
+/// Anyone may read the certificates of the servers' authority here. Joining machines verify them with the hash in their
+/// token.
+pub const AUTHORITY_PATH: &str = "/cacerts";
+/// Lists, saves and deletes the snapshots of one server. To save one can take long.
+pub const SNAPSHOTS_PATH: &str = "/v1-coracle/snapshots";
+/// The server checks the backups in its bucket.
+pub const BACKUP_CHECK_PATH: &str = "/v1-coracle/snapshots/check";
+
+pub fn server_path(name: &str) -> String {
+    format!("{SERVERS_PATH}/{name}")
+}
+
+pub fn snapshot_path(name: &str) -> String {
+    format!("{SNAPSHOTS_PATH}/{name}")
+}

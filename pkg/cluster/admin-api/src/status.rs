@@ -1,0 +1,283 @@
+//! Judges the servers by the leader's view of them and by their own reports.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::servers::{ServerList, ServerMember};
+use crate::snapshots::{BackupCheck, UNSAFE_RESTORE};
+use crate::store::{StoreMember, StoreReport};
+
+/// The output of `coracle status`.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterStatus {
+    pub servers: Vec<ServerStatus>,
+    /// Whether writes go on if any one server stops.
+    pub may_stop_one: bool,
+    /// The check of the bucket that the server made for this report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupStatus>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServerStatus {
+    pub name: String,
+    /// Its peer address.
+    pub address: String,
+    pub role: &'static str,
+    pub version: Option<String>,
+    /// Log entries that the most advanced server has applied and this one has not.
+    pub lag: Option<u64>,
+    pub ready: bool,
+    /// "ready", or why it is not.
+    pub state: String,
+    /// Whether the other ready voters are a majority.
+    pub may_stop: bool,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum BackupStatus {
+    Checked(BackupCheck),
+    /// The request for a check failed.
+    Unknown {
+        problems: Vec<String>,
+    },
+}
+
+fn text(value: &str) -> Option<String> {
+    (!value.is_empty()).then(|| value.to_owned())
+}
+
+fn role_of(member: &ServerMember) -> &'static str {
+    match member {
+        ServerMember { leader: true, .. } => "leader",
+        ServerMember { voter: true, .. } => "voter",
+        ServerMember { non_voting: true, .. } => "non-voting",
+        _ => "learner",
+    }
+}
+
+impl ServerStatus {
+    fn votes(&self) -> bool {
+        matches!(self.role, "leader" | "voter")
+    }
+
+    /// `doubt` is why the server may be unready although its own report is fine.
+    fn new(member: &ServerMember, store: &StoreReport, doubt: Option<&str>) -> Self {
+        let own = store.members.iter().find(|own| own.name == member.name).and_then(StoreMember::statistics);
+        let newest = store.members.iter().filter_map(StoreMember::statistics).map(|other| other.applied).max();
+        let fault = match (own, member.silent_millis) {
+            (None, Some(silent @ 1000..)) => Some(format!("silent for {} s", silent / 1000)),
+            (None, _) => Some("does not answer".to_owned()),
+            (Some(own), _) => {
+                store.problem_of(&member.name, own).or_else(|| text(own.unready.as_ref()?)).or(doubt.map(str::to_owned))
+            }
+        };
+        Self {
+            name: text(&member.name).unwrap_or_else(|| "(this server)".to_owned()),
+            address: text(&member.address).unwrap_or_else(|| "-".to_owned()),
+            role: role_of(member),
+            version: own.and_then(|own| text(own.version.as_ref()?)),
+            lag: newest.zip(own).map(|(newest, own)| newest - own.applied),
+            ready: fault.is_none(),
+            state: fault.unwrap_or_else(|| "ready".to_owned()),
+            may_stop: false,
+        }
+    }
+}
+
+impl ClusterStatus {
+    /// `group` and `store` are the answers of one server, and `ready` is the result of its `/readyz`.
+    pub fn new(group: &ServerList, store: &StoreReport, ready: bool) -> Self {
+        let voters = || group.members.iter().filter(|member| member.voter);
+        let majority = voters().count() / 2 + 1;
+        let has_leader = group.members.iter().any(|member| member.leader)
+            && voters().filter(|member| member.reachable).count() >= majority;
+        let doubt = |member: &ServerMember| match () {
+            () if !has_leader => Some("waits for a majority"),
+            () if role_of(member) == "learner" => Some("is joining"),
+            () if !member.reachable => Some("does not answer the leader"),
+            () if member.id == group.answered_by && !ready => Some("fails /readyz"),
+            () => None,
+        };
+        let mut servers: Vec<_> =
+            group.members.iter().map(|member| ServerStatus::new(member, store, doubt(member))).collect();
+        let serving = servers.iter().filter(|server| server.ready && server.votes()).count();
+        let mut problems = group.warnings.clone();
+        if !has_leader {
+            problems.push(format!("there is no leader: nothing can be written until {majority} servers work together"));
+        }
+        for server in &mut servers {
+            server.may_stop = serving - usize::from(server.ready && server.votes()) >= majority;
+            if !server.ready {
+                problems.push(format!("{}: {}", server.name, server.state));
+            }
+        }
+        for member in &store.members {
+            let warnings = member.statistics().into_iter().flat_map(|own| &own.warnings);
+            problems.extend(warnings.map(|warning| format!("{}: {warning}", member.name)));
+        }
+        Self { servers, may_stop_one: serving > majority, backups: None, problems }
+    }
+
+    /// Adds a check of the bucket, which replaces the leader's older one.
+    pub fn with_backups(mut self, backups: Option<BackupStatus>) -> Self {
+        match &backups {
+            Some(BackupStatus::Checked(check)) => {
+                self.problems.retain(|problem| !problem.contains(UNSAFE_RESTORE));
+                self.problems.extend_from_slice(&check.problems);
+            }
+            Some(BackupStatus::Unknown { problems }) => self.problems.extend_from_slice(problems),
+            None => {}
+        }
+        Self { backups, ..self }
+    }
+
+    pub fn server(&self, name: &str) -> Option<&ServerStatus> {
+        self.servers.iter().find(|server| server.name == name)
+    }
+
+    /// Why a server must not stop now. Fewer than three voters cannot spare any, so there all must be ready instead.
+    pub fn objection(&self, name: &str) -> Option<String> {
+        let unready = self.servers.iter().filter(|other| !other.ready && other.name != name);
+        let unready: Vec<String> = unready.map(|other| format!("{} {}", other.name, other.state)).collect();
+        let may_stop = self.server(name).is_some_and(|server| server.may_stop);
+        (!may_stop && !unready.is_empty()).then(|| format!("the cluster cannot spare it: {}", unready.join(", ")))
+    }
+}
+
+impl fmt::Display for ClusterStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:<24} {:<24} {:<10} {:<28} {:>6}  STATE", "NAME", "ADDRESS", "ROLE", "VERSION", "LAG")?;
+        for ServerStatus { name, address, role, version, lag, state, .. } in &self.servers {
+            let (version, lag) = (version.as_deref().unwrap_or("-"), lag.map_or("-".to_owned(), |lag| lag.to_string()));
+            writeln!(f, "{name:<24} {address:<24} {role:<10} {version:<28} {lag:>6}  {state}")?;
+        }
+        let spare: Vec<_> = self.servers.iter().filter(|server| server.may_stop).map(|server| &*server.name).collect();
+        match (self.may_stop_one, spare.is_empty()) {
+            (true, _) => writeln!(f, "Any one server may be stopped.")?,
+            (false, false) => writeln!(f, "Only {} may be stopped: writes need all others.", spare.join(", "))?,
+            (false, true) => writeln!(f, "No server can be spared: writes need a majority.")?,
+        }
+        let voters = self.servers.iter().filter(|server| server.votes()).count();
+        if voters > 0 && voters % 2 == 0 {
+            let fewer = voters - 1;
+            writeln!(
+                f,
+                "{voters} servers vote: they tolerate no more failures than {fewer}. An odd number is better."
+            )?;
+        }
+        if let Some(BackupStatus::Checked(BackupCheck { location, restores_to: Some(time), .. })) = &self.backups {
+            writeln!(f, "The backups in {location} reach {time}; their sizes and checksums were checked just now.")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize as _;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn status(group: &Value, store: &Value, ready: bool) -> ClusterStatus {
+        ClusterStatus::new(&ServerList::deserialize(group).unwrap(), &StoreReport::deserialize(store).unwrap(), ready)
+    }
+
+    /// Healthy servers as an earlier version describes them.
+    fn answers(names: &[&str]) -> (Value, Value) {
+        let member = |name: &&str| {
+            let id = name.as_bytes()[0];
+            json!({ "id": id, "name": name, "voter": true, "leader": *name == "a", "reachable": true })
+        };
+        let own = |name: &&str| json!({ "name": name, "reachable": true, "applied": 20, "revision": 9 });
+        (
+            json!({ "members": Value::from_iter(names.iter().map(member)), "answeredBy": b'a' }),
+            json!({ "members": Value::from_iter(names.iter().map(own)), "revision": 9 }),
+        )
+    }
+
+    #[test]
+    fn healthy_servers_are_no_problem() {
+        for (names, may_stop) in [(&["a"][..], false), (&["a", "b"], false), (&["a", "b", "c"], true)] {
+            let (group, store) = answers(names);
+            let report = status(&group, &store, true);
+            assert!(report.problems.is_empty() && report.may_stop_one == may_stop, "{report}");
+            assert_eq!(status(&group, &store, false).problems, ["a: fails /readyz"]);
+        }
+    }
+
+    #[test]
+    fn a_follower_that_answers_heartbeats_need_not_be_ready() {
+        for (field, value, expected) in [
+            ("revision", json!(3), "b: does not catch up"),
+            ("unready", json!("is starting"), "b: is starting"),
+            ("diskProblem", json!("full"), "b: its disk refuses writes: full"),
+            ("reachable", json!(false), "b: does not answer"),
+        ] {
+            let (group, mut store) = answers(&["a", "b", "c"]);
+            store["members"][1][field] = value;
+            store["members"][1]["applied"] = json!(14);
+            let report = status(&group, &store, true);
+            assert_eq!(report.problems, [expected]);
+            assert_eq!(report.servers[1].lag, (field != "reachable").then_some(6));
+            assert!(report.to_string().contains("Only b may be stopped"), "{report}");
+        }
+    }
+
+    #[test]
+    fn a_new_check_of_the_bucket_replaces_the_leaders_last_one() {
+        let (group, mut store) = answers(&["a"]);
+        store["members"][0]["warnings"] = json!([format!("{UNSAFE_RESTORE}it was empty")]);
+        let problems = |check| {
+            let check: Option<BackupCheck> = serde_json::from_value(check).unwrap();
+            status(&group, &store, true).with_backups(check.map(BackupStatus::Checked)).problems
+        };
+        assert!(problems(Value::Null)[0].ends_with("it was empty"));
+        assert!(problems(json!({ "checkedAt": "now", "problems": [] })).is_empty());
+        assert_eq!(problems(json!({ "checkedAt": "now", "problems": ["it is damaged"] })), ["it is damaged"]);
+    }
+
+    #[test]
+    fn a_leader_without_a_majority_is_none() {
+        let (mut group, store) = answers(&["a", "b"]);
+        group["members"][1]["reachable"] = json!(false);
+        assert!(status(&group, &store, false).problems[0].starts_with("there is no leader"));
+    }
+
+    #[test]
+    fn a_server_without_a_vote_does_not_count_and_a_warning_is_a_problem() {
+        let (mut group, mut store) = answers(&["a", "b", "c"]);
+        (group["members"][2]["voter"], group["members"][2]["nonVoting"]) = (json!(false), json!(true));
+        store["members"][1]["warnings"] = json!(["the upload failed"]);
+        let report = status(&group, &store, true);
+        assert_eq!(report.problems, ["b: the upload failed"]);
+        assert!(report.to_string().contains("Only c may be stopped") && report.servers[1].ready, "{report}");
+    }
+
+    #[test]
+    fn a_server_stops_only_if_the_others_can_go_on() {
+        let server = |name: &str, ready, may_stop| ServerStatus {
+            name: name.to_owned(),
+            ready,
+            state: "does not answer".to_owned(),
+            may_stop,
+            ..ServerStatus::default()
+        };
+        let status = ClusterStatus {
+            servers: vec![server("a", true, false), server("b", true, false), server("c", false, true)],
+            ..ClusterStatus::default()
+        };
+        assert_eq!(status.objection("a").as_deref(), Some("the cluster cannot spare it: c does not answer"));
+        assert_eq!(status.objection("c"), None);
+        assert_eq!(
+            ClusterStatus { servers: vec![server("a", true, false)], ..ClusterStatus::default() }.objection("a"),
+            None
+        );
+    }
+}

@@ -1,0 +1,95 @@
+//! The response of `/v1-coracle/store`.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of the store on all servers.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StoreReport {
+    /// The revision at which the servers last compared their states.
+    pub revision: u64,
+    /// The names of the servers whose state differs.
+    pub differing: Vec<String>,
+    /// No quorum agrees, so nobody knows which state is right.
+    pub unclear: bool,
+    pub members: Vec<StoreMember>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StoreMember {
+    pub name: String,
+    pub leader: bool,
+    reachable: bool,
+    #[serde(flatten)]
+    statistics: Option<StoreStatistics>,
+}
+
+/// A server's own report. `storage::StateReport` describes the fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StoreStatistics {
+    pub applied: u64,
+    pub revision: u64,
+    pub keys: u64,
+    pub bytes: u64,
+    pub history_bytes: u64,
+    pub log_bytes: u64,
+    pub checkpoint_bytes: u64,
+    pub fsyncs: u64,
+    pub checkpoints: u64,
+    pub checkpoint_failures: u64,
+    pub quota_bytes: u64,
+    /// The store has reached its quota.
+    pub full: bool,
+    pub digest: Option<String>,
+    pub problem: Option<String>,
+    pub disk_problem: Option<String>,
+    pub unready: Option<String>,
+    pub version: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+impl StoreMember {
+    pub fn new(name: String, leader: bool, statistics: Option<StoreStatistics>) -> Self {
+        Self { name, leader, reachable: statistics.is_some(), statistics }
+    }
+
+    /// `None` if the server did not respond.
+    pub fn statistics(&self) -> Option<&StoreStatistics> {
+        self.statistics.as_ref().filter(|_| self.reachable)
+    }
+}
+
+impl StoreReport {
+    /// What is wrong with the store of the server `name`.
+    pub fn problem_of(&self, name: &str, own: &StoreStatistics) -> Option<String> {
+        let differs = self.differing.iter().any(|other| other == name);
+        let mut wrong = Vec::new();
+        match &own.problem {
+            Some(problem) => wrong.push(problem.clone()),
+            None if differs => wrong.push("its state differs from that of the others".to_owned()),
+            // It had some seconds to reach the revision.
+            None if own.revision < self.revision => wrong.push("does not catch up".to_owned()),
+            None => {}
+        }
+        if own.full {
+            let quota = format_size(own.quota_bytes);
+            wrong.push(format!("full: --store-quota is {quota}; delete unused objects, or give a larger one"));
+        }
+        if let Some(cause) = &own.disk_problem {
+            wrong.push(format!("its disk refuses writes: {cause}"));
+        }
+        (!wrong.is_empty()).then(|| wrong.join(", "))
+    }
+}
+
+/// A number of bytes with a unit.
+pub fn format_size(bytes: u64) -> String {
+    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let (mut value, mut unit) = (bytes as f64, 0);
+    while value >= 1024.0 && unit + 1 < units.len() {
+        (value, unit) = (value / 1024.0, unit + 1);
+    }
+    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
+}
