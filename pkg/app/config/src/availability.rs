@@ -17,7 +17,7 @@ pub struct AvailabilityOptions {
     #[arg(long, short = 'n', value_name = "NAME")]
     pub namespace: Option<String>,
     /// Also exit with 3 if a workload would take longer than this to return
-    #[arg(long, value_name = "DURATION", value_parser = crate::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::parsers::parse_duration)]
     pub within: Option<Duration>,
     /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]

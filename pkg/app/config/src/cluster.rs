@@ -11,7 +11,7 @@ pub struct ClusterArguments {
     #[arg(long, short = 'f', global = true, value_name = "FILE", default_value = "cluster.yaml")]
     pub file: PathBuf,
     /// How long one machine may take for one step
-    #[arg(long, global = true, value_name = "DURATION", default_value = "5m", value_parser = crate::parse_duration)]
+    #[arg(long, global = true, value_name = "DURATION", default_value = "5m", value_parser = crate::parsers::parse_duration)]
     pub timeout: Duration,
     #[command(subcommand)]
     pub command: ClusterCommand,

@@ -9,7 +9,7 @@ use kubelet::config::ImageGc;
 use kubelet_images::images::CredentialProviders;
 use kubelet_images::registries::Registries;
 
-use crate::parse_duration;
+use crate::parsers::parse_duration;
 
 const REGISTRIES: &str = "/etc/coracle/registries.yaml";
 const DROP_INS: &str = "/etc/coracle/containerd.d";

@@ -187,5 +187,5 @@ pub struct TokenCreate {
 
 /// Parses a lifetime into seconds.
 fn parse_ttl(text: &str) -> Result<u64, String> {
-    crate::parse_duration(text).map(|duration| duration.as_secs())
+    crate::parsers::parse_duration(text).map(|duration| duration.as_secs())
 }

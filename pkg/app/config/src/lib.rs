@@ -5,7 +5,6 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use families::PerFamily;
@@ -32,6 +31,7 @@ pub mod manual;
 pub mod network;
 mod node;
 pub mod offsite;
+mod parsers;
 mod resources;
 pub mod scheduler;
 pub mod security;
@@ -348,13 +348,6 @@ pub struct SettingsOptions {
     /// server or agent with flags, as if started from this shell [default: the systemd service, or else the running process]
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     pub command: Vec<String>,
-}
-
-/// Parses a duration in Go's notation.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let nanos = if text == "0" { Some(0) } else { apimachinery::duration::parse_go_duration(text) };
-    let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
-    nanos.map(Duration::from_nanos).ok_or_else(|| "not a duration such as 30m or 24h".to_owned())
 }
 
 /// `GROUP/VERSION`, with `=true` or `=false`.

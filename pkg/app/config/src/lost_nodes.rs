@@ -58,7 +58,7 @@ pub struct PermitOptions {
 }
 
 fn parse_permit_duration(text: &str) -> Result<Duration, String> {
-    let duration = crate::parse_duration(text)?;
+    let duration = crate::parsers::parse_duration(text)?;
     if !(protocol::DURATION..=Duration::from_mins(10)).contains(&duration) || duration.subsec_nanos() != 0 {
         return Err("a permit lasts whole seconds, from 15s to 10m".to_owned());
     }
@@ -66,7 +66,7 @@ fn parse_permit_duration(text: &str) -> Result<Duration, String> {
 }
 
 fn parse_grace(text: &str) -> Result<Duration, String> {
-    let (grace, least) = (crate::parse_duration(text)?, controller::NODE_GRACE_MIN);
+    let (grace, least) = (crate::parsers::parse_duration(text)?, controller::NODE_GRACE_MIN);
     if grace < least {
         return Err(format!("nodes send a heartbeat every 10s, so the grace period must be at least {least:?}"));
     }

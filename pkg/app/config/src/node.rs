@@ -9,7 +9,7 @@ use families::PerFamily;
 
 use crate::images::{ContainerdOptions, ImageOptions};
 use crate::lost_nodes::PermitOptions;
-use crate::parse_duration;
+use crate::parsers::parse_duration;
 use crate::resources::{ContainerOptions, ResourceOptions};
 
 #[derive(Clone, Debug, Args)]

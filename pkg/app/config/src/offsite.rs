@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use offsite::lines::Id;
 use offsite::{Bucket, Lookup, Offsite, Recipient, RecoveryKey};
 
-use crate::parse_duration;
+use crate::parsers::parse_duration;
 
 /// The bucket, for servers and for `coracle snapshot`.
 #[derive(Clone, Args)]

@@ -11,7 +11,7 @@ use kubelet::config::{
 use kubelet::preconditions::Demands;
 use kubelet_base::cpu_set::CpuSet;
 
-use crate::parse_duration;
+use crate::parsers::{parse_duration, parse_size};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Enforced {
@@ -121,7 +121,7 @@ pub struct ContainerOptions {
     #[arg(long)]
     seccomp_default: bool,
     /// Size at which the log of a container is rotated
-    #[arg(long, value_name = "SIZE", default_value = "10Mi", value_parser = crate::store::parse_size)]
+    #[arg(long, value_name = "SIZE", default_value = "10Mi", value_parser = parse_size)]
     container_log_max_size: u64,
     /// Number of log files of a container; at least 2
     #[arg(long, value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..))]

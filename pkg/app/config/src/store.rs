@@ -4,12 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
-use apimachinery::quantity::Quantity;
 use clap::{Args, Subcommand, ValueEnum};
 use storage::Timing;
 
 use crate::joining::AdminOptions;
-use crate::parse_duration;
+use crate::parsers::{parse_duration, parse_size};
 
 /// Limits of the store.
 #[derive(Clone, Debug, Args)]
@@ -97,13 +96,6 @@ pub enum Form {
     Json,
 }
 
-/// Parses a size into bytes.
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let wrong = || "not a size such as 2Gi".to_owned();
-    let bytes = Quantity::parse(text).map_err(|_| wrong())?.value();
-    u64::try_from(bytes).map_err(|_| wrong())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,15 +109,6 @@ mod tests {
         assert_eq!(timing("--store-quota=0"), Some(Timing::default()));
         for flag in ["--store-heartbeat-interval=0", "--store-heartbeat-interval=1s", "--store-election-timeout=6s"] {
             assert_eq!(timing(flag), None, "{flag}");
-        }
-    }
-
-    #[test]
-    fn sizes_are_quantities() {
-        for (text, expected) in
-            [("2Gi", Some(2 << 30)), ("0", Some(0)), ("1500M", Some(1_500_000_000)), ("-1", None), ("much", None)]
-        {
-            assert_eq!(parse_size(text).ok(), expected, "{text}");
         }
     }
 }

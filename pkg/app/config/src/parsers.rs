@@ -1,0 +1,33 @@
+//! Durations and sizes in flags. clap shows the errors after the name of the flag.
+
+use std::time::Duration;
+
+use apimachinery::quantity::Quantity;
+
+/// Parses a duration in Go's notation.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let nanos = if text == "0" { Some(0) } else { apimachinery::duration::parse_go_duration(text) };
+    let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
+    nanos.map(Duration::from_nanos).ok_or_else(|| "not a duration such as 30m or 24h".to_owned())
+}
+
+/// Parses a size into bytes.
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    let wrong = || "not a size such as 2Gi".to_owned();
+    let bytes = Quantity::parse(text).map_err(|_| wrong())?.value();
+    u64::try_from(bytes).map_err(|_| wrong())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_quantities() {
+        for (text, expected) in
+            [("2Gi", Some(2 << 30)), ("0", Some(0)), ("1500M", Some(1_500_000_000)), ("-1", None), ("much", None)]
+        {
+            assert_eq!(parse_size(text).ok(), expected, "{text}");
+        }
+    }
+}
