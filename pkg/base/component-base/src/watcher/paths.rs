@@ -93,8 +93,9 @@ impl PathWatcher {
         let mut rest = path.components();
         while let Some(component) = rest.next() {
             if let Component::Normal(name) = component {
-                let is_last = rest.clone().next().is_none();
-                self.add(watches, &reached, if is_last { CONTENT_EVENTS } else { NAME_EVENTS }, Some(name))?;
+                let is_device = || fs::symlink_metadata(reached.join(name)).is_ok_and(|file| file.rdev() != 0);
+                let has_content = rest.clone().next().is_none() && !is_device();
+                self.add(watches, &reached, if has_content { CONTENT_EVENTS } else { NAME_EVENTS }, Some(name))?;
                 if let Ok(target) = fs::read_link(reached.join(name)) {
                     return Ok(Some(reached.join(target).join(rest)));
                 }
