@@ -1,12 +1,10 @@
 //! Commands whose output cannot be written.
 
-use std::process::Stdio;
-
-use crate::running::coracle;
+use std::process::{Command, Stdio};
 
 fn run(words: &[&str], stdout: impl Into<Stdio>) -> (Option<i32>, String) {
-    let folder = tempfile::tempdir().unwrap();
-    let output = coracle(folder.path(), words).stdout(stdout).stderr(Stdio::piped()).output().unwrap();
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_coracle")).args(words).stdout(stdout).stderr(Stdio::piped()).output().unwrap();
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
 }
 

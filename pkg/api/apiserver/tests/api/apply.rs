@@ -396,7 +396,9 @@ async fn subresources_have_their_own_entries() {
         { "type": "Available", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z" },
     ] } });
     let live = api.merge(&format!("{path}/status?fieldManager=loop"), &status).await.expect(200);
-    let condition = json!({ ".": {}, "f:lastTransitionTime": {}, "f:status": {}, "f:type": {} });
+    // The unset time is a null, which has an owner too.
+    let condition =
+        json!({ ".": {}, "f:lastTransitionTime": {}, "f:lastUpdateTime": {}, "f:status": {}, "f:type": {} });
     assert_eq!(
         owners(&live)["loop Update status"],
         json!({ "f:status": {

@@ -28,7 +28,7 @@ fn endpoint_slices() -> Script {
     service("endpoint-slice-controller")
         .until_count(SLICES, 1, json!({ "endpoints": [endpoint] }))
         .delete(&format!("{CORE}/pods/web"))
-        .until_count(SLICES, 1, json!({ "endpoints": [] }))
+        .until_count(SLICES, 1, json!({ "endpoints": null }))
 }
 
 fn endpoints() -> Script {
