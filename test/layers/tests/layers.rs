@@ -27,20 +27,9 @@ const LAYERS: &[(u8, &[&str])] = &[
         ],
     ),
     (1, &["apiextensions", "model", "schema", "structural", "raft", "client", "failover"]),
-    (
-        2,
-        &[
-            "apis",
-            "storage",
-            "auth",
-            "admission",
-            "device-allocation",
-            "volume-binding",
-            "reachability",
-            "component-helpers",
-        ],
-    ),
+    (2, &["apis", "storage", "auth", "admission", "device-allocation", "volume-binding", "component-helpers"]),
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
+    (3, &["reachability"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (
         5,

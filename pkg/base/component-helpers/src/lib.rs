@@ -1,6 +1,14 @@
-//! Rules and types of the core kinds that several loops share, so that the loops cannot disagree about them.
+//! Rules and views of API objects that several loops share, so that the loops cannot disagree about them.
 //!
-//! It must not know its callers, and it writes nothing. Start reading at [`scheduling`].
+//! A view has only the fields that loops read, because a cache holds it for every object. A loop that needs a second
+//! view of a resource says why in the comment of its type.
+//!
+//! It must not know its callers, and it writes nothing. Start reading at [`meta`].
 
+pub mod crds;
+pub mod gateways;
+pub mod meta;
+pub mod namespaces;
+pub mod nodes;
 pub mod scheduling;
 pub mod services;

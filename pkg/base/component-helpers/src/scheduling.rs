@@ -1,4 +1,5 @@
 //! Tolerations and node affinity. Follows `k8s.io/component-helpers/scheduling/corev1`.
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
 use std::collections::BTreeMap;
 

@@ -1,22 +1,13 @@
-//! The fields of Services and EndpointSlices that the proxy, DNS and the gateway read.
+//! The views of Services and EndpointSlices.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::Deserialize;
 
+use crate::meta::{ObjectMeta, StringMap};
+
 /// A condition of a Service. Its message lists the addresses that a node with a pod answers for, separated by commas.
 pub const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Metadata {
-    pub name: String,
-    pub namespace: String,
-    pub resource_version: String,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: Annotations,
-}
 
 /// The annotations that matter here. Others can be large.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -29,7 +20,7 @@ pub struct Annotations {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
 pub struct Service {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta<StringMap, Annotations>,
     pub spec: ServiceSpec,
     pub status: ServiceStatus,
 }
@@ -111,6 +102,13 @@ pub struct LoadBalancer {
     pub ingress: Vec<LoadBalancerIngress>,
 }
 
+impl LoadBalancer {
+    /// `None` stands for a host name.
+    pub fn addresses(&self) -> impl Iterator<Item = Option<IpAddr>> {
+        self.ingress.iter().map(|ingress| ingress.ip.parse().ok())
+    }
+}
+
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LoadBalancerIngress {
@@ -121,7 +119,7 @@ pub struct LoadBalancerIngress {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EndpointSlice {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta<StringMap>,
     pub address_type: String,
     #[serde(deserialize_with = "client::null_as_empty")]
     pub endpoints: Vec<Endpoint>,

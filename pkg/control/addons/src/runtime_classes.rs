@@ -2,34 +2,18 @@
 
 use std::time::Duration;
 
-use client::{Informers, Scope, raw};
+use client::{Informers, Scope, Source, raw};
+use component_helpers::meta::PartialObjectMetadata;
+use component_helpers::nodes::Node;
 use k8s_openapi::api::node::v1::RuntimeClass;
-use serde::Deserialize;
 use serde_json::json;
 
 const CLASSES: &str = "/apis/node.k8s.io/v1/runtimeclasses";
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Only its existence matters.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Node {
-    metadata: Metadata,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Metadata {
-    name: String,
-    namespace: String,
-    resource_version: String,
-}
-
-client::cached!(Node, "", "v1", "nodes", at metadata);
-
 /// Runs until it is dropped. Nodes with the runtime `name` have the `label`, and the class sends its pods there.
 pub async fn run(informers: Informers, name: &str, label: &str) {
-    let nodes = informers.get::<Node>(Scope::all().labels(label));
+    let nodes = informers.get_at::<PartialObjectMetadata>(Source::of::<Node>(&Scope::all().labels(label)));
     let mut arrivals = nodes.subscribe();
     // Most clusters have no such node, and need no second watch.
     if arrivals.next().await.is_none() {

@@ -12,7 +12,7 @@ use http::Request;
 use serde::Deserialize;
 
 pub use self::kinds::{Known, kinds};
-pub use self::served::{Named, Served};
+pub use self::served::Served;
 use crate::skeleton::{Error, is_not_found};
 
 /// A resource in its group's preferred version.

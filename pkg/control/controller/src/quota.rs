@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, ObjectKey, Scope, Source, Store, WorkQueue};
+use component_helpers::meta::PartialObjectMetadata;
 use http::Request;
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -22,7 +23,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::discovery::{Named, Resource, Served};
+use crate::discovery::{Resource, Served};
 use crate::pod::SlimPod;
 use crate::skeleton::{Context, Error, SyncResult, Tasks, is_not_found};
 use crate::status::write_status;
@@ -178,7 +179,7 @@ impl Controller {
             return;
         }
         let source = Source::at(&resource.group, &resource.version, &resource.plural, None).metadata_only();
-        let informer = self.context.informers.get_at::<Named>(source);
+        let informer = self.context.informers.get_at::<PartialObjectMetadata>(source);
         let changes_count = uses_may_change(&resource.group, &resource.plural);
         // A weak reference, because the controller owns the task.
         let controller = Arc::downgrade(self);

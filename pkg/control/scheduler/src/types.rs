@@ -308,6 +308,7 @@ impl Pod {
 
 client::cached!(Pod, "", "v1", "pods", at metadata);
 
+/// A second view of Nodes: it has no field of the shared view's spec or status, and its images are large.
 #[derive(Debug, Default, Deserialize)]
 pub struct Node {
     pub metadata: Metadata,

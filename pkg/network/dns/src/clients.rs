@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use client::{Index, Informers, Scope, Store};
+use component_helpers::nodes::Node;
 use families::PerFamily;
 use ipnet::IpNet;
-use reachability::Node;
 
 use crate::types::Pod;
 

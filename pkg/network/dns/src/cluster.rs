@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::{Index, Informer, Informers, Scope, Store};
+use component_helpers::nodes::Node;
 use component_helpers::services::{EndpointSlice, Service};
-use reachability::Node;
 
 use crate::zone::Cluster;
 

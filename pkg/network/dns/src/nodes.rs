@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::Cached as _;
+use component_helpers::nodes::Node;
 use families::Family;
-use reachability::{Network, Node, Unreachable};
+use reachability::{Network, Unreachable};
 
 /// The port of every node's server. Port 53 stays free for other programs.
 pub const PORT: u16 = 10053;
@@ -19,7 +20,7 @@ pub fn serving(nodes: &[Arc<Node>], network: Network, family: Family) -> Vec<(&s
     let (ready, others): (Vec<_>, Vec<_>) = with_server.partition(|node| node.has_condition("Ready", "True"));
     let chosen = if ready.is_empty() { others } else { ready };
     let mut serving: Vec<_> =
-        chosen.into_iter().filter_map(|node| Some((node.name(), node.address_in(network, family)?))).collect();
+        chosen.into_iter().filter_map(|node| Some((node.name(), network.address_of(node, family)?))).collect();
     serving.sort_unstable();
     serving
 }

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Cached as _, Client, EventType, Handler, Informers, Recorder, Scope, Store, raw};
+use component_helpers::nodes::Node;
 use families::{HasFamily as _, PerFamily};
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
-use reachability::{Network, Node};
+use reachability::Network;
 use serde_json::{Value, json};
 
 use crate::custom::{self, Custom};

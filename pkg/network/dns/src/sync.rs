@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use client::{Informer, Informers, Scope};
 use component_base::Shutdown;
+use component_helpers::nodes::Node;
 use families::HasFamily as _;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ConfigMap;
-use reachability::{Network, Node};
+use reachability::Network;
 use tokio::time::Instant;
 
 use crate::clients::Clients;
@@ -115,7 +116,8 @@ impl<'a> Dns<'a> {
 
     /// The address at which other nodes reach this one, in the family of the DNS address.
     fn own_address(&self, dns: IpAddr) -> Option<IpAddr> {
-        self.nodes.store().get("", &self.config.node_name)?.address_in(self.config.network, dns.family())
+        let node = self.nodes.store().get("", &self.config.node_name)?;
+        self.config.network.address_of(&node, dns.family())
     }
 
     async fn listen(&mut self) -> Result<(), Error> {

@@ -1,12 +1,13 @@
 //! The fields of Pods that DNS needs.
 
-use component_helpers::services::Metadata;
+use component_helpers::meta::ObjectMeta;
 use serde::Deserialize;
 
+/// A view of its own, with only the addresses: a node may hold it for all of the cluster's pods.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Pod {
-    metadata: Metadata,
+    metadata: ObjectMeta,
     status: PodStatus,
 }
 

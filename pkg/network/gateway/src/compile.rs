@@ -18,16 +18,8 @@ const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
 /// come last: the gateway does not split requests for them, so the main Ingress must keep its paths.
 pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
     ingresses.sort_by(|a, b| {
-        let key = |ingress: &Ingress| {
-            let metadata = &ingress.metadata;
-            (
-                is_canary(&metadata.annotations),
-                metadata.creation_timestamp.clone(),
-                metadata.namespace.clone(),
-                metadata.name.clone(),
-            )
-        };
-        key(a).cmp(&key(b))
+        let [a, b] = [&a.metadata, &b.metadata].map(|meta| (is_canary(&meta.annotations), meta.creation_order()));
+        a.cmp(&b)
     });
 }
 

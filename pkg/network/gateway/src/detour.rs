@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use client::Scope;
+use component_helpers::nodes::{CONTROL_PLANE, Node};
 use families::{Family, HasFamily as _};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -16,8 +17,6 @@ use tokio::time::timeout;
 
 use crate::Config;
 use crate::site::Site;
-use crate::status::CONTROL_PLANE;
-use crate::types::Node;
 
 const TABLE: &str = "inet coracle_gateway";
 const SECONDS: u32 = 60;
@@ -50,7 +49,7 @@ async fn find_other(config: &Config, sites: &[Site], family: Family) -> Option<I
     let nodes = config.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE)).store().list();
     let mut attempts = FuturesUnordered::new();
     for node in nodes.iter().filter(|node| node.metadata.name != config.node) {
-        let addresses = node.addresses("InternalIP").filter_map(|text| text.parse::<IpAddr>().ok());
+        let addresses = node.internal_addresses();
         for address in addresses.filter(|address| address.family() == family) {
             let connecting = timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(address, port)));
             attempts.push(async move { matches!(connecting.await, Ok(Ok(_))).then_some(address) });

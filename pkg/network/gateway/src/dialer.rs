@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use client::Store;
+use component_helpers::nodes::Node;
 use families::HasFamily as _;
 use futures::future::BoxFuture;
 use http::Uri;
@@ -15,7 +16,6 @@ use ipnet::IpNet;
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::connection::watch_over;
-use crate::types::Node;
 
 /// The kernel would repeat its first packet after this time. An attempt at another endpoint has better chances.
 const DEFAULT_LIMIT: Duration = Duration::from_secs(1);
@@ -47,11 +47,10 @@ impl Identity {
         }
         socket2::SockRef::from(socket).set_mark(nft::GATEWAY_MARK)?;
         let node = self.servers.get().and_then(|servers| servers.get("", &self.node));
-        if let Some(range) =
-            node.iter().flat_map(|node| &node.spec.pod_cidrs).find(|range| range.family() == to.family())
+        if let Some(range) = node.iter().flat_map(|node| node.pod_ranges()).find(|range| range.family() == to.family())
         {
             // Until the bridge has that address, the request counts as one of the node.
-            let _ = socket.bind((families::address_at(range, 1), 0).into());
+            let _ = socket.bind((families::address_at(&range, 1), 0).into());
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::ObjectKey;
+use component_helpers::meta::DetailedMeta;
 
 use crate::annotations::Settings;
 use crate::backend::BackendPort;
@@ -15,7 +16,7 @@ use crate::notices::{Findings, Notice};
 use crate::protections::asks_for_protection;
 use crate::routes::{IngressRoute, IngressTable};
 use crate::sources::Sources;
-use crate::types::{Ingress, Metadata};
+use crate::types::Ingress;
 
 pub struct IngressRoutes {
     pub table: Arc<IngressTable>,
@@ -40,7 +41,7 @@ impl IngressRoutes {
                 };
                 IngressRules::new(claim.ingress, prepared, |key| sources.secrets.get_key(key), find_decider)
             });
-            let Metadata { namespace, name, .. } = &claim.ingress.metadata;
+            let DetailedMeta { namespace, name, .. } = &claim.ingress.metadata;
             let service = ObjectKey::new(namespace, &claim.service.name);
             let port = BackendPort { port: claim.service.port.clone(), protocol: rules.settings.protocol };
             findings.add(claim.ingress, sources.find_missing(&service, &port).map(Notice::NoBackend));

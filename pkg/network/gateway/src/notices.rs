@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use client::{EventType, ObjectReference, Recorder};
+use component_helpers::meta::DetailedMeta;
 use tokio::time::Instant;
 
-use crate::types::{Ingress, Metadata, Service};
+use crate::types::{Ingress, Service};
 
 /// Events expire after an hour, but a closed route stays closed.
 const REPEAT_AFTER: Duration = Duration::from_mins(30);
@@ -43,7 +44,7 @@ impl Findings {
         notices.for_each(|notice| self.insert("v1", "Service", &service.metadata, notice));
     }
 
-    fn insert(&mut self, api_version: &str, kind: &str, metadata: &Metadata, notice: Notice) {
+    fn insert(&mut self, api_version: &str, kind: &str, metadata: &DetailedMeta, notice: Notice) {
         let regarding = ObjectReference {
             api_version: Some(api_version.to_owned()),
             kind: Some(kind.to_owned()),

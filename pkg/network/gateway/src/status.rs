@@ -6,16 +6,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Client, Informer, Informers, Scope};
+use component_helpers::meta::DetailedMeta;
+use component_helpers::nodes::{CONTROL_PLANE, Node};
 use k8s_openapi::api::networking::v1::Ingress as ApiIngress;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use crate::class::OwnClasses;
-use crate::types::{Ingress, IngressClass, Metadata, Node, Owner};
+use crate::types::{Ingress, IngressClass};
 use crate::writes::{RETRY, StatusWrites};
 
-/// The label of nodes that also run a server.
-pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 /// The field manager by which a status of the gateway is recognized.
 const MANAGER: &str = "coracle-ingress";
 
@@ -66,14 +66,15 @@ async fn wait_for_own(ingresses: &Informer<Ingress>, classes: &Informer<IngressC
 
 /// The external addresses of the nodes, or the internal ones of nodes without.
 pub fn find_addresses(nodes: &[Arc<Node>]) -> BTreeSet<String> {
-    let kind = |node: &Node| if node.addresses("ExternalIP").next().is_some() { "ExternalIP" } else { "InternalIP" };
-    nodes.iter().flat_map(|node| node.addresses(kind(node))).cloned().collect()
+    let kind =
+        |node: &Node| if node.status.addresses_of("ExternalIP").next().is_some() { "ExternalIP" } else { "InternalIP" };
+    nodes.iter().flat_map(|node| node.status.addresses_of(kind(node))).cloned().collect()
 }
 
 /// The addresses that clients should use: those of the Ready nodes, or of all if none is. The virtual address replaces
 /// those of its family.
 pub fn find_live_addresses(nodes: &[Arc<Node>], virtual_address: Option<IpAddr>) -> BTreeSet<String> {
-    let ready: Vec<_> = nodes.iter().filter(|node| node.is_ready()).cloned().collect();
+    let ready: Vec<_> = nodes.iter().filter(|node| node.has_condition("Ready", "True")).cloned().collect();
     let mut addresses = find_addresses(if ready.is_empty() { nodes } else { &ready });
     if let Some(shared) = virtual_address {
         addresses.retain(|address| address.contains(':') != shared.is_ipv6());
@@ -88,7 +89,7 @@ async fn update(client: &Client, ingress: &Ingress, addresses: &BTreeSet<String>
     if current.eq(addresses) || is_foreign(ingress) {
         return true;
     }
-    let Metadata { namespace, name, resource_version, .. } = &ingress.metadata;
+    let DetailedMeta { namespace, name, resource_version, .. } = &ingress.metadata;
     let wanted: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip })).collect();
     let status = json!({ "loadBalancer": { "ingress": wanted } });
     let patch = Patch::Merge(json!({ "metadata": { "resourceVersion": resource_version }, "status": status }));
@@ -99,8 +100,7 @@ async fn update(client: &Client, ingress: &Ingress, addresses: &BTreeSet<String>
 
 /// Whether somebody else has set the addresses. They stay.
 fn is_foreign(ingress: &Ingress) -> bool {
-    let is_ours = |owner: &Owner| owner.manager == MANAGER && owner.subresource == "status";
-    !ingress.status.load_balancer.ingress.is_empty() && !ingress.metadata.managed_fields.iter().any(is_ours)
+    !ingress.status.load_balancer.ingress.is_empty() && !ingress.metadata.has_status_manager(MANAGER)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::{Change, Handler, Informer, Informers, ObjectKey, Scope};
+use component_helpers::nodes::{CONTROL_PLANE, Node};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
@@ -24,8 +25,7 @@ use crate::proxy::Proxy;
 use crate::routes::{PortRoutes, Routes};
 use crate::site::Site;
 use crate::sources::Sources;
-use crate::status::CONTROL_PLANE;
-use crate::types::{Ingress, IngressClass, Node, Service};
+use crate::types::{Ingress, IngressClass, Service};
 
 /// The shortest and the longest interval between two updates.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);

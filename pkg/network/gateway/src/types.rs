@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_helpers::meta::{DetailedMeta, ObjectMeta};
 use component_helpers::services::{ServicePort, ServiceSpec, ServiceStatus};
 use k8s_openapi::ByteString;
 use serde::{Deserialize, Deserializer};
@@ -11,33 +12,9 @@ use serde::{Deserialize, Deserializer};
 use crate::protections::is_of_controller;
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Metadata {
-    pub uid: String,
-    pub name: String,
-    pub namespace: String,
-    pub resource_version: String,
-    /// Counts the changes of the specification.
-    pub generation: i64,
-    /// RFC 3339 in UTC, so that texts are in the order of times.
-    pub creation_timestamp: String,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    pub managed_fields: Vec<Owner>,
-}
-
-/// The owner of some fields of an object.
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(default)]
-pub struct Owner {
-    pub manager: String,
-    pub subresource: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct IngressClass {
-    pub metadata: Metadata,
+    pub metadata: DetailedMeta,
     pub spec: IngressClassSpec,
 }
 
@@ -50,9 +27,10 @@ pub struct IngressClassSpec {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Ingress {
-    pub metadata: Metadata,
+    pub metadata: DetailedMeta,
     pub spec: IngressSpec,
-    pub status: LoadBalancerStatus,
+    /// It has the form of a Service's.
+    pub status: ServiceStatus,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -103,20 +81,21 @@ pub struct ServiceBackend {
     pub port: PortReference,
 }
 
+/// A second view of Services: only the gateway reads the annotations of ingress controllers, and reports them in Events.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Service {
     #[serde(deserialize_with = "metadata_of_service")]
-    pub metadata: Metadata,
+    pub metadata: DetailedMeta,
     pub spec: ServiceSpec,
     pub status: ServiceStatus,
 }
 
 /// Keeps only the annotations of ingress controllers. Others can be large.
-fn metadata_of_service<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Metadata, D::Error> {
-    let mut metadata = Metadata::deserialize(deserializer)?;
+fn metadata_of_service<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DetailedMeta, D::Error> {
+    let mut metadata = DetailedMeta::deserialize(deserializer)?;
     metadata.annotations.retain(|key, _| is_of_controller(key));
-    Ok(Metadata { labels: BTreeMap::new(), managed_fields: Vec::new(), ..metadata })
+    Ok(DetailedMeta { labels: BTreeMap::new(), managed_fields: Vec::new(), ..metadata })
 }
 
 /// A port of a Service, by name or number.
@@ -152,29 +131,10 @@ pub struct IngressTls {
     pub secret_name: String,
 }
 
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(rename_all = "camelCase", default)]
-pub struct LoadBalancerStatus {
-    pub load_balancer: LoadBalancer,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(default)]
-pub struct LoadBalancer {
-    #[serde(deserialize_with = "client::null_as_empty")]
-    pub ingress: Vec<LoadBalancerAddress>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(default)]
-pub struct LoadBalancerAddress {
-    pub ip: String,
-}
-
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Secret {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta,
     #[serde(deserialize_with = "client::null_as_empty")]
     pub data: SecretData,
 }
@@ -211,58 +171,7 @@ impl From<BTreeMap<String, String>> for SecretData {
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Node {
-    pub metadata: Metadata,
-    pub spec: NodeSpec,
-    pub status: NodeStatus,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct NodeSpec {
-    #[serde(rename = "podCIDRs")]
-    pub pod_cidrs: Vec<ipnet::IpNet>,
-}
-
-impl Node {
-    pub fn is_ready(&self) -> bool {
-        self.status.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status == "True")
-    }
-
-    pub fn addresses(&self, kind: &'static str) -> impl Iterator<Item = &String> {
-        self.status.addresses.iter().filter(move |address| address.kind == kind).map(|address| &address.address)
-    }
-}
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(default)]
-pub struct NodeStatus {
-    #[serde(deserialize_with = "client::null_as_empty")]
-    pub addresses: Vec<NodeAddress>,
-    #[serde(deserialize_with = "client::null_as_empty")]
-    pub conditions: Vec<NodeCondition>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(default)]
-pub struct NodeCondition {
-    #[serde(rename = "type")]
-    pub kind: String,
-    pub status: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
-#[serde(default)]
-pub struct NodeAddress {
-    #[serde(rename = "type")]
-    pub kind: String,
-    pub address: String,
-}
-
 client::cached!(IngressClass, "networking.k8s.io", "v1", "ingressclasses", at metadata);
 client::cached!(Ingress, "networking.k8s.io", "v1", "ingresses", at metadata);
 client::cached!(Service, "", "v1", "services", at metadata);
 client::cached!(Secret, "", "v1", "secrets", at metadata);
-client::cached!(Node, "", "v1", "nodes", at metadata);

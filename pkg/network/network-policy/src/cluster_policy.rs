@@ -4,11 +4,12 @@
 //! are none, the policies of the tier `Baseline`. The first rule that matches decides about its tier.
 
 use apimachinery::labels::{LabelSelector, SelectorError};
+use component_helpers::meta::LabelledMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::policy::{Direction, Namespaces, Peer, PeerPods, Port, Rule, selector};
-use crate::types::{Metadata, Protocol};
+use crate::types::Protocol;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Tier {
@@ -139,7 +140,7 @@ fn ports(protocol: &ClusterProtocol) -> Option<Vec<Port>> {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ClusterNetworkPolicy {
-    pub metadata: Metadata,
+    pub metadata: LabelledMeta,
     pub spec: ClusterPolicySpec,
 }
 

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use client::{Cached, Change, Informer, Informers, Scope, Source, Subscription};
-use serde::Deserialize;
+use component_helpers::crds::CustomResourceDefinition;
+use component_helpers::namespaces::Namespace;
+use component_helpers::nodes::{CONTROL_PLANE, Node};
 
 use crate::cluster_policy::ClusterNetworkPolicy;
-use crate::types::{Metadata, Namespace, Node, Pod};
+use crate::types::Pod;
 
 /// All objects of a kind, with their changes.
 pub struct Followed<T: Cached> {
@@ -44,14 +46,14 @@ pub enum Event {
 
 impl Peers {
     pub fn new(informers: &Informers) -> Self {
-        let servers = Source::of::<Node>(&Scope::all().labels("node-role.kubernetes.io/control-plane"));
+        let servers = Source::of::<Node>(&Scope::all().labels(CONTROL_PLANE));
         let servers = Followed::at(informers, servers);
         Self { pods: Followed::new(informers), namespaces: Followed::new(informers), servers, is_known: false }
     }
 
     /// All pods, with those that represent the gateways.
     pub fn all_pods(&self) -> impl Iterator<Item = Arc<Pod>> {
-        let gateways = self.servers.informer.store().list().into_iter().map(|node| Arc::new(node.gateway_pod()));
+        let gateways = self.servers.informer.store().list().into_iter().map(|node| Arc::new(Pod::of_gateway(&node)));
         self.pods.informer.store().list().into_iter().chain(gateways)
     }
 
@@ -83,57 +85,10 @@ const DEFINITION: &str = "clusternetworkpolicies.policy.networking.k8s.io";
 /// The versions that this crate can read, the newest first.
 const VERSIONS: [&str; 2] = ["v1beta1", "v1alpha2"];
 
-/// The definition of ClusterNetworkPolicies, which users install.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Definition {
-    metadata: Metadata,
-    spec: DefinitionSpec,
-    status: DefinitionStatus,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct DefinitionSpec {
-    versions: Vec<DefinitionVersion>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct DefinitionVersion {
-    name: String,
-    served: bool,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct DefinitionStatus {
-    conditions: Vec<Condition>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Condition {
-    #[serde(rename = "type")]
-    kind: String,
-    status: String,
-}
-
-client::cached!(Definition, "apiextensions.k8s.io", "v1", "customresourcedefinitions", at metadata);
-
-impl Definition {
-    /// The version to read, once the API server serves the kind.
-    fn version(&self) -> Option<&'static str> {
-        let is_served = self.status.conditions.iter().any(|it| it.kind == "Established" && it.status == "True");
-        let has = |version: &&str| self.spec.versions.iter().any(|it| it.served && it.name == *version);
-        VERSIONS.into_iter().find(has).filter(|_| is_served)
-    }
-}
-
 /// The ClusterNetworkPolicies, while the cluster has their definition.
 pub struct ClusterPolicies {
     informers: Informers,
-    definition: Followed<Definition>,
+    definition: Followed<CustomResourceDefinition>,
     version: Option<&'static str>,
     policies: Option<Followed<ClusterNetworkPolicy>>,
     /// Whether the caller has learnt the complete list.
@@ -142,7 +97,7 @@ pub struct ClusterPolicies {
 
 impl ClusterPolicies {
     pub fn new(informers: &Informers) -> Self {
-        let definition = Source::of::<Definition>(&Scope::object("", DEFINITION));
+        let definition = Source::of::<CustomResourceDefinition>(&Scope::object("", DEFINITION));
         Self {
             informers: informers.clone(),
             definition: Followed::at(informers, definition),
@@ -196,7 +151,7 @@ impl ClusterPolicies {
     /// Follows the version that the definition serves now.
     fn follow(&mut self) {
         let definition = self.definition.informer.store().get("", DEFINITION);
-        let version = definition.and_then(|definition| definition.version());
+        let version = definition.and_then(|crd| VERSIONS.into_iter().find(|version| crd.serves(version)));
         if version == self.version {
             return;
         }

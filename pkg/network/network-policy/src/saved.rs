@@ -4,10 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use component_helpers::namespaces::Namespace;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster_policy::ClusterNetworkPolicy;
-use crate::types::{Namespace, NetworkPolicy, Pod};
+use crate::types::{NetworkPolicy, Pod};
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]

@@ -182,9 +182,11 @@ impl Enforcer {
             }
             Event::Server(change) => {
                 if let Some(old) = &change.old {
-                    self.state.set_listed(&old.gateway_pod().metadata.uid, None);
+                    self.state.set_listed(&Pod::of_gateway(&old).metadata.uid, None);
                 }
-                if let Some(pod) = peers.servers.informer.store().get_key(&change.key).map(|node| node.gateway_pod()) {
+                if let Some(pod) =
+                    peers.servers.informer.store().get_key(&change.key).map(|node| Pod::of_gateway(&node))
+                {
                     self.state.set_listed(&pod.metadata.uid.clone(), Some(Arc::new(pod)));
                 }
             }

@@ -1,27 +1,20 @@
-//! The fields of pods, namespaces and policies that this crate reads.
+//! The fields of pods and policies that this crate reads.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use component_helpers::meta::LabelledMeta;
+use component_helpers::nodes::Node;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub type Labels = BTreeMap<String, String>;
 
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Metadata {
-    pub uid: String,
-    pub name: String,
-    pub namespace: String,
-    pub resource_version: String,
-    pub labels: Labels,
-}
-
+/// A view of its own: a node holds it for all of the cluster's pods, and saves it to disk in this form.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Pod {
-    pub metadata: Metadata,
+    pub metadata: LabelledMeta,
     pub spec: PodSpec,
     pub status: PodStatus,
 }
@@ -64,6 +57,17 @@ pub struct PodIp {
 }
 
 impl Pod {
+    /// Policies that allow an ingress controller name its pods, so a made-up pod represents the gateway. Its requests come
+    /// from the address of the node's bridge.
+    pub fn of_gateway(server: &Node) -> Self {
+        let mut pod = Self::default();
+        pod.metadata.uid = format!("coracle-gateway-{}", server.metadata.name);
+        "kube-system".clone_into(&mut pod.metadata.namespace);
+        pod.metadata.labels.insert("app.kubernetes.io/name".to_owned(), "coracle-gateway".to_owned());
+        pod.status.pod_ips.extend(server.pod_ranges().map(|range| PodIp { ip: families::address_at(&range, 1) }));
+        pod
+    }
+
     pub fn has_ended(&self) -> bool {
         matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
     }
@@ -86,14 +90,8 @@ impl Pod {
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Namespace {
-    pub metadata: Metadata,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
 pub struct NetworkPolicy {
-    pub metadata: Metadata,
+    pub metadata: LabelledMeta,
     pub spec: PolicySpec,
 }
 
@@ -168,35 +166,5 @@ impl Protocol {
     }
 }
 
-/// The node of a server, which runs a gateway.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Node {
-    metadata: Metadata,
-    spec: NodeSpec,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct NodeSpec {
-    #[serde(rename = "podCIDRs")]
-    pod_cidrs: Vec<ipnet::IpNet>,
-}
-
-impl Node {
-    /// Policies that allow an ingress controller name its pods, so a made-up pod represents the gateway. Its requests come
-    /// from the address of the node's bridge.
-    pub fn gateway_pod(&self) -> Pod {
-        let mut pod = Pod::default();
-        pod.metadata.uid = format!("coracle-gateway-{}", self.metadata.name);
-        "kube-system".clone_into(&mut pod.metadata.namespace);
-        pod.metadata.labels.insert("app.kubernetes.io/name".to_owned(), "coracle-gateway".to_owned());
-        pod.status.pod_ips.extend(self.spec.pod_cidrs.iter().map(|range| PodIp { ip: families::address_at(range, 1) }));
-        pod
-    }
-}
-
-client::cached!(Node, "", "v1", "nodes", at metadata);
 client::cached!(Pod, "", "v1", "pods", at metadata);
-client::cached!(Namespace, "", "v1", "namespaces", at metadata);
 client::cached!(NetworkPolicy, "networking.k8s.io", "v1", "networkpolicies", at metadata);

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use component_helpers::meta::{ObjectMeta, StringMap};
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 use netlink::Mac;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::{Backend, VNI};
@@ -31,22 +33,12 @@ pub const PUBLIC_IPV6: &str = "flannel.alpha.coreos.com/public-ipv6";
 pub const BACKEND_V6_DATA: &str = "flannel.alpha.coreos.com/backend-v6-data";
 const KUBE_SUBNET_MANAGER: &str = "flannel.alpha.coreos.com/kube-subnet-manager";
 
-/// The fields of Nodes that the overlay reads.
+/// A second view of Nodes: only the overlay reads their annotations, and it needs no status.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Node {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta<IgnoredAny, StringMap, String>,
     pub spec: NodeSpec,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Metadata {
-    pub name: String,
-    pub namespace: String,
-    pub resource_version: String,
-    pub uid: String,
-    pub annotations: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

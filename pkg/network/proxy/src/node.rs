@@ -25,9 +25,9 @@ pub struct ThisNode {
 impl ThisNode {
     /// `node` is missing until the node has registered.
     pub fn new(name: &str, node: Option<&Node>) -> Self {
-        let addresses = |kind: &str| {
-            let all = node.into_iter().flat_map(|node| &node.status.addresses);
-            all.filter(|address| address.kind == kind).filter_map(|address| address.address.parse().ok()).collect()
+        let addresses = |kind| {
+            let texts = node.into_iter().flat_map(|node| node.status.addresses_of(kind));
+            texts.filter_map(|text| text.parse().ok()).collect()
         };
         Self {
             name: name.to_owned(),

@@ -1,12 +1,14 @@
 //! The fields of Nodes that the proxy reads.
 
-use component_helpers::services::Metadata;
+use component_helpers::meta::{ObjectMeta, StringMap};
+use component_helpers::nodes::NodeStatus;
 use serde::Deserialize;
 
+/// A second view, of the proxy's own Node. The shared view of all Nodes has neither labels nor taints.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Node {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta<StringMap>,
     pub spec: NodeSpec,
     pub status: NodeStatus,
 }
@@ -28,20 +30,6 @@ pub struct NodeSpec {
 #[serde(default)]
 pub struct Taint {
     pub key: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct NodeStatus {
-    pub addresses: Vec<NodeAddress>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct NodeAddress {
-    #[serde(rename = "type")]
-    pub kind: String,
-    pub address: String,
 }
 
 client::cached!(Node, "", "v1", "nodes", at metadata);

@@ -4,16 +4,18 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use client::{Informers, Scope};
+use component_helpers::nodes::Node;
+use component_helpers::services::EndpointSlice;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::detector::{Detector, ROUND, State, Verdicts};
 use crate::loss::Bursts;
-use crate::node::{Network, Node};
+use crate::network::Network;
 use crate::peers::Peers;
 use crate::pinger::{Error, Pinger};
 use crate::silence::{Silence, SilentNodes};
-use crate::targets::{self, Machine, Servers};
+use crate::targets::{self, Machine};
 use crate::{metrics, saved};
 
 #[derive(Clone)]
@@ -44,7 +46,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
 
 async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<(), Error> {
     let nodes = config.informers.get::<Node>(Scope::all());
-    let servers = config.informers.get::<Servers>(Scope::object("default", "kubernetes"));
+    let servers = config.informers.get::<EndpointSlice>(Scope::object("default", "kubernetes"));
     let (mut node_changes, mut server_changes) = (nodes.subscribe(), servers.subscribe());
     let mut detector = Detector::new(verdicts.borrow().clone(), rand::random::<u16>().into());
     let mut silence = Silence::new(&verdicts.borrow());

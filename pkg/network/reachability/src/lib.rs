@@ -14,7 +14,7 @@ mod detector;
 mod echo;
 mod loss;
 mod metrics;
-mod node;
+mod network;
 mod peers;
 mod pinger;
 mod saved;
@@ -23,7 +23,8 @@ mod standing;
 mod targets;
 
 pub use check::{Config, run};
-pub use node::{Network, Node};
+pub use component_helpers::nodes::Node;
+pub use network::Network;
 pub use peers::{Peers, Quality, Unreachable};
 pub use pinger::Error;
 pub use silence::SilentNodes;

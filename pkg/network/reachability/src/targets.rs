@@ -5,10 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::Cached as _;
+use component_helpers::nodes::Node;
+use component_helpers::services::EndpointSlice;
 use families::Family;
 use serde::{Deserialize, Serialize};
 
-use crate::node::{Metadata, Network, Node};
+use crate::network::Network;
 
 /// A machine as endpoints name it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -21,36 +23,20 @@ pub struct Machine {
 /// The address to check → its machine.
 pub type Targets = BTreeMap<IpAddr, Machine>;
 
-/// The EndpointSlice of the Service `kubernetes`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Servers {
-    metadata: Metadata,
-    #[serde(deserialize_with = "client::null_as_empty")]
-    endpoints: Vec<Endpoint>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Endpoint {
-    addresses: Vec<String>,
-}
-
-client::cached!(Servers, "discovery.k8s.io", "v1", "endpointslices", at metadata);
-
-pub fn compute(own: &Node, nodes: &[Arc<Node>], servers: Option<&Servers>, network: Network) -> Targets {
-    let families = Family::BOTH.into_iter().filter(|family| own.address_in(network, *family).is_some());
+/// `servers` is the slice of the Service `kubernetes`.
+pub fn compute(own: &Node, nodes: &[Arc<Node>], servers: Option<&EndpointSlice>, network: Network) -> Targets {
+    let families = Family::BOTH.into_iter().filter(|family| network.address_of(own, *family).is_some());
     let families: Vec<Family> = families.collect();
     let mut targets = Targets::new();
     for node in nodes.iter().filter(|node| node.name() != own.name()) {
-        if let Some(address) = families.iter().find_map(|family| node.address_in(network, *family)) {
+        if let Some(address) = families.iter().find_map(|family| network.address_of(node, *family)) {
             let machine = Machine { node: Some(node.name().to_owned()), addresses: node.addresses().collect() };
             targets.insert(address, machine);
         }
     }
     // A single server stays in use whatever happens to it.
     let endpoints = servers.into_iter().filter(|servers| servers.endpoints.len() > 1).flat_map(|all| &all.endpoints);
-    for address in endpoints.filter_map(|endpoint| endpoint.addresses.first()?.parse::<IpAddr>().ok()) {
+    for address in endpoints.filter_map(|endpoint| endpoint.address()) {
         if !nodes.iter().flat_map(|node| node.addresses()).any(|of_node| of_node == address) {
             targets.insert(address, Machine { node: None, addresses: vec![address] });
         }

@@ -5,7 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Change, Handler, Informer, Informers, Scope, null_as_empty};
-use component_helpers::services::ANNOUNCED_LOCALLY;
+use component_helpers::crds::CustomResourceDefinition;
+use component_helpers::gateways::Gateway;
+use component_helpers::meta::{Condition, ObjectMeta};
+use component_helpers::services::{ANNOUNCED_LOCALLY, LoadBalancer};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::Notify;
@@ -13,35 +16,12 @@ use tokio::sync::Notify;
 use crate::AddressRange;
 use crate::schedule::Answers;
 
-/// The fields of a Service that are read here.
+/// A second view of Services: it needs no spec, and in the shared view its conditions would wake the gateway.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Service {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta,
     status: ServiceStatus,
-}
-
-/// The same of a Gateway.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Gateway {
-    metadata: Metadata,
-    status: GatewayStatus,
-}
-
-/// A CustomResourceDefinition.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Definition {
-    metadata: Metadata,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Metadata {
-    pub name: String,
-    pub namespace: String,
-    resource_version: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -52,37 +32,7 @@ struct ServiceStatus {
     conditions: Vec<Condition>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Condition {
-    #[serde(rename = "type")]
-    kind: String,
-    message: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct LoadBalancer {
-    ingress: Vec<Address>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct GatewayStatus {
-    #[serde(deserialize_with = "null_as_empty")]
-    addresses: Vec<Address>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Address {
-    #[serde(alias = "value")]
-    ip: String,
-}
-
 client::cached!(Service, "", "v1", "services", at metadata);
-client::cached!(Gateway, "gateway.networking.k8s.io", "v1", "gateways", at metadata);
-client::cached!(Definition, "apiextensions.k8s.io", "v1", "customresourcedefinitions", at metadata);
 
 impl Service {
     /// The addresses that a node with a pod answers for. A server of an earlier version may have replaced the addresses
@@ -97,24 +47,24 @@ impl Service {
 
 /// An object with addresses in its status that a server answers for.
 trait Holder: client::Cached {
-    fn addresses(&self) -> &[Address];
+    fn addresses(&self) -> impl Iterator<Item = IpAddr>;
 }
 
 impl Holder for Service {
-    fn addresses(&self) -> &[Address] {
-        if self.local_addresses().next().is_some() { &[] } else { &self.status.load_balancer.ingress }
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let is_local = self.local_addresses().next().is_some();
+        self.status.load_balancer.addresses().flatten().filter(move |_| !is_local)
     }
 }
 
 impl Holder for Gateway {
-    fn addresses(&self) -> &[Address] {
-        &self.status.addresses
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.assigned_addresses().flatten()
     }
 }
 
 fn in_pool(pool: &[AddressRange], holder: &impl Holder) -> BTreeSet<IpAddr> {
-    let addresses = holder.addresses().iter().filter_map(|address| address.ip.parse().ok());
-    addresses.filter(|address| pool.iter().any(|range| range.contains(address))).collect()
+    holder.addresses().filter(|address| pool.iter().any(|range| range.contains(address))).collect()
 }
 
 /// The objects of one kind.
@@ -145,7 +95,7 @@ pub struct Holders {
     /// Only while the kind is defined: users install the Gateway API at any time, or never.
     gateways: Arc<Mutex<Option<Followed<Gateway>>>>,
     changed: Arc<Notify>,
-    _definition: Handler<Definition>,
+    _definition: Handler<CustomResourceDefinition>,
 }
 
 impl Holders {
@@ -155,7 +105,7 @@ impl Holders {
         let definition = informers.get(Scope::object("", "gateways.gateway.networking.k8s.io")).handle({
             let (informers, pool, changed, gateways) =
                 (informers.clone(), pool.clone(), changed.clone(), gateways.clone());
-            move |change: &Change<Definition>| {
+            move |change: &Change<CustomResourceDefinition>| {
                 let mut gateways = gateways.lock();
                 match change.new {
                     Some(_) => drop(gateways.get_or_insert_with(|| Followed::new(&informers, &pool, &changed))),

@@ -1,39 +1,21 @@
 //! Follows the kinds that a server offers.
 
 use client::{Client, Informer, Informers, Source, Subscription};
-use serde::Deserialize;
+use component_helpers::meta::PartialObjectMetadata;
 use tokio::time::{Instant, sleep_until};
 
 use super::schedule::Schedule;
 use super::{Discovered, discover};
 use crate::skeleton::{Context, Error};
 
-/// An object whose content does not matter, only its existence.
-#[derive(Deserialize)]
-pub struct Named {
-    metadata: NamedMeta,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct NamedMeta {
-    #[serde(default)]
-    namespace: String,
-    name: String,
-    #[serde(default)]
-    resource_version: String,
-}
-
-client::cached!(Named, "", "", "", at metadata);
-
 /// What is served now, and a way to wait for changes.
 pub struct Served {
     client: Client,
     now: Discovered,
     /// None on a server without custom resources.
-    definitions: Option<Informer<Named>>,
+    definitions: Option<Informer<PartialObjectMetadata>>,
     /// Objects that may change the kinds: definitions, and group versions with their servers.
-    changes: Vec<Subscription<Named>>,
+    changes: Vec<Subscription<PartialObjectMetadata>>,
     schedule: Schedule,
 }
 
@@ -104,13 +86,18 @@ impl Served {
     }
 }
 
-fn informer(informers: &Informers, served: &Discovered, group: &str, plural: &str) -> Option<Informer<Named>> {
+fn informer(
+    informers: &Informers,
+    served: &Discovered,
+    group: &str,
+    plural: &str,
+) -> Option<Informer<PartialObjectMetadata>> {
     let resource = served.find(group, plural).filter(|resource| resource.can("watch"))?;
     Some(informers.get_at(Source::at(group, &resource.version, plural, None).metadata_only()))
 }
 
 /// Waits for a change in any of the subscriptions, and consumes all that have arrived.
-async fn any(changes: &mut [Subscription<Named>]) {
+async fn any(changes: &mut [Subscription<PartialObjectMetadata>]) {
     if changes.is_empty() {
         return std::future::pending().await;
     }

@@ -4,43 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Cached, Handler, Informer, Informers, Scope, WorkQueue};
+use component_helpers::crds::CustomResourceDefinition;
+use component_helpers::gateways::{CONTROLLER, GROUP, Gateway, GatewayClass};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::gateway::{GROUP, Gateway};
-use super::service::Metadata;
-
-/// The controller of the classes that the cluster's own gateway serves.
-const CONTROLLER: &str = "coracle.dev/gateway-controller";
 /// A server that does not know the pool yet publishes other addresses. Two of them must not flood the API.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long Services wait for Gateways, whose definitions may be unusable.
 const LOADING_MAX: Duration = Duration::from_secs(10);
-
-/// A CustomResourceDefinition.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Definition {
-    metadata: Metadata,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct GatewayClass {
-    metadata: Metadata,
-    spec: ClassSpec,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ClassSpec {
-    controller_name: String,
-}
-
-client::cached!(Definition, "apiextensions.k8s.io", "v1", "customresourcedefinitions", at metadata);
-client::cached!(GatewayClass, "gateway.networking.k8s.io", "v1", "gatewayclasses", at metadata);
 
 /// A list whose changes lead to a new plan.
 struct Followed<T> {
@@ -64,7 +37,7 @@ struct Objects {
 pub struct Gateways {
     informers: Informers,
     queue: WorkQueue<()>,
-    definitions: [Followed<Definition>; 2],
+    definitions: [Followed<CustomResourceDefinition>; 2],
     /// Only while both kinds are defined.
     objects: Mutex<Option<Arc<Objects>>>,
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use component_helpers::nodes::CONTROL_PLANE;
 use k8s_openapi::api::core::v1::Node;
 
 use super::service::Service;
@@ -15,8 +16,6 @@ const ENABLED: &str = "svccontroller.k3s.cattle.io/enablelb";
 const POOL: &str = "svccontroller.k3s.cattle.io/lbpool";
 /// Upstream's label for nodes that no load balancer may use.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// The label of nodes that also run a server.
-const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// A port of a node.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -1,16 +1,18 @@
 //! Ingresses that some nodes serve themselves. Once there is one, these nodes need ports 80 and 443.
 
+use component_helpers::meta::DetailedMeta;
 use serde::Deserialize;
 
 use super::host::{Host, HostPort};
-use super::service::{Metadata, Status};
+use super::service::Status;
 
 const PORTS: [u16; 2] = [80, 443];
 
+/// A second view of Ingresses, without the rules that make up most of the gateway's.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Ingress {
-    pub metadata: Metadata,
+    pub metadata: DetailedMeta,
     pub spec: Spec,
     /// The addresses of the nodes that serve it.
     pub status: Status,
@@ -32,7 +34,7 @@ impl Ingress {
 
     pub fn is_served_by(&self, host: &Host) -> bool {
         let mut addresses = host.external.iter().chain(&host.internal);
-        addresses.any(|address| self.status.addresses().any(|served| served == Some(*address)))
+        addresses.any(|address| self.status.load_balancer.addresses().any(|served| served == Some(*address)))
     }
 
     pub fn ports() -> impl Iterator<Item = HostPort> {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, EventType, Index, Scope, Store, WorkQueue};
+use component_helpers::gateways::GROUP;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -155,7 +156,7 @@ impl Controller {
     fn oldest_ingress(&self) -> Option<Arc<Ingress>> {
         let class = self.settings.ingress_class?;
         let served = self.ingresses.list().into_iter().filter(|ingress| ingress.is_served(class));
-        served.min_by(|a, b| a.metadata.age(&a.status).cmp(&b.metadata.age(&b.status)))
+        served.min_by(|a, b| a.status.age(&a.metadata).cmp(&b.status.age(&b.metadata)))
     }
 
     /// The nodes with a ready endpoint of the Service.
@@ -174,7 +175,7 @@ impl Controller {
             Some((assignment.service.metadata.reference("v1", "Service"), assignment.obstacle.as_ref()?))
         });
         let of_gateways = plan.reaches.iter().filter_map(|reach| {
-            let reference = reach.gateway.metadata.reference(&format!("{}/v1", gateway::GROUP), "Gateway");
+            let reference = reach.gateway.metadata.reference(&format!("{GROUP}/v1"), "Gateway");
             Some((reference, reach.obstacle.as_ref()?))
         });
         let obstacles = of_services.chain(of_gateways).chain(of_ingress);
@@ -219,7 +220,7 @@ impl Controller {
 
     async fn write_gateway(&self, reach: &Reach) -> Result<(), Error> {
         let metadata = &reach.gateway.metadata;
-        let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(gateway::GROUP, "v1", "Gateway"));
+        let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1", "Gateway"));
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
         let api: Api<DynamicObject> = Api::namespaced_with(self.context.client.clone(), &metadata.namespace, &kind);
         ignore_not_found(api.patch_status(&metadata.name, &parameters, &Patch::Merge(reach.patch())).await)?;

@@ -5,10 +5,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use component_helpers::gateways::Gateway;
 use families::HasFamily as _;
 
 use super::LoadBalancerSettings;
-use super::gateway::{Gateway, Reach};
+use super::gateway::{self, Reach};
 use super::host::{Host, HostPort};
 use super::ingress::Ingress;
 use super::pool::Pool;
@@ -28,7 +29,7 @@ pub struct Assignment {
 impl Assignment {
     /// Whether the addresses differ from those in the status.
     pub fn is_new(&self) -> bool {
-        !self.service.status.addresses().eq(self.addresses.iter().copied().map(Some))
+        !self.service.status.load_balancer.addresses().eq(self.addresses.iter().copied().map(Some))
             || self.service.status.announced_locally() != self.announced_locally().as_deref()
     }
 
@@ -60,17 +61,17 @@ pub fn plan(
 ) -> Plan {
     let mut pool = Pool::new(&settings.pool, hosts, &services);
     services.retain(|service| service.matters() && !service.is_foreign());
-    services.sort_by(|a, b| a.metadata.age(&a.status).cmp(&b.metadata.age(&b.status)));
+    services.sort_by(|a, b| a.status.age(&a.metadata).cmp(&b.status.age(&b.metadata)));
     services.iter().filter(|service| is_pooled(service, settings)).for_each(|service| pool.keep(&service.claim()));
     let servers = hosts.iter().filter(|host| host.is_server).flat_map(Host::public).copied().collect();
-    gateways.iter().for_each(|gateway| pool.keep(&gateway.claim(&servers)));
+    gateways.iter().for_each(|gateway| pool.keep(&gateway::claim(gateway, &servers)));
     let mut ports = Ports { reserved: &settings.reserved, owners: HashMap::new() };
     let is_restricted = hosts.iter().any(Host::is_enabled);
     let balancers: Vec<&Host> = hosts.iter().filter(|host| host.is_enabled() || !is_restricted).collect();
     let (mut assignments, mut ingress_obstacle) = (Vec::new(), None);
     for service in services {
         if let Some(older) =
-            ingress.take_if(|ingress| ingress.metadata.age(&ingress.status) < service.metadata.age(&service.status))
+            ingress.take_if(|ingress| ingress.status.age(&ingress.metadata) < service.status.age(&service.metadata))
         {
             ingress_obstacle = ports.take_for_ingress(older, hosts);
         }
@@ -89,8 +90,8 @@ pub fn plan(
     if let Some(youngest) = ingress {
         ingress_obstacle = ports.take_for_ingress(youngest, hosts);
     }
-    gateways.sort_by(|a, b| a.metadata.created().cmp(&b.metadata.created()));
-    let reaches = gateways.into_iter().map(|gateway| gateway.assign(&mut pool, &servers)).collect();
+    gateways.sort_by(|a, b| a.metadata.creation_order().cmp(&b.metadata.creation_order()));
+    let reaches = gateways.into_iter().map(|gateway| gateway::assign(gateway, &mut pool, &servers)).collect();
     Plan { assignments, reaches, ingress_obstacle }
 }
 

@@ -1,12 +1,11 @@
 //! The fields of Services that matter for load balancers, with the owners of the status.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use client::ObjectKey;
-use component_helpers::services::ANNOUNCED_LOCALLY;
+use component_helpers::meta::DetailedMeta;
+use component_helpers::services::{ANNOUNCED_LOCALLY, LoadBalancer};
 use families::Family;
-use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,35 +14,13 @@ use super::MANAGER;
 use super::host::HostPort;
 use super::pool::{Claim, Sharing};
 
+/// A second view of Services, with the selector and the detailed metadata, which the caches of nodes leave out.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Service {
-    pub metadata: Metadata,
+    pub metadata: DetailedMeta,
     pub spec: Spec,
     pub status: Status,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Metadata {
-    pub name: String,
-    pub namespace: String,
-    pub uid: String,
-    pub resource_version: String,
-    /// In UTC and whole seconds, so that its order is that of time.
-    pub creation_timestamp: String,
-    pub deletion_timestamp: Option<String>,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    pub managed_fields: Vec<Owner>,
-}
-
-/// Somebody who has set fields.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Owner {
-    pub manager: String,
-    pub subresource: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -70,21 +47,9 @@ pub struct Port {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
-    pub load_balancer: Addresses,
+    pub load_balancer: LoadBalancer,
     #[serde(deserialize_with = "client::null_as_empty")]
     pub conditions: Vec<Value>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Addresses {
-    pub ingress: Vec<Ingress>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Ingress {
-    pub ip: String,
 }
 
 /// The annotations by which MetalLB and kube-vip let users choose addresses, separated by commas.
@@ -109,33 +74,6 @@ const RECORDS: [&str; 4] = ["/ip-allocated-from-pool", "/vipHost", "/allocated-b
 
 client::cached!(Service, "", "v1", "services", at metadata);
 
-impl Metadata {
-    pub fn key(&self) -> ObjectKey {
-        ObjectKey::new(&self.namespace, &self.name)
-    }
-
-    pub fn created(&self) -> (&str, ObjectKey) {
-        (&self.creation_timestamp, self.key())
-    }
-
-    /// The order of age. Of objects of the same second, those with an address come first, so that they keep it.
-    pub fn age(&self, status: &Status) -> (&str, bool, ObjectKey) {
-        (&self.creation_timestamp, status.load_balancer.ingress.is_empty(), self.key())
-    }
-
-    pub fn reference(&self, api_version: &str, kind: &str) -> ObjectReference {
-        ObjectReference {
-            api_version: Some(api_version.to_owned()),
-            kind: Some(kind.to_owned()),
-            namespace: Some(self.namespace.clone()),
-            name: Some(self.name.clone()),
-            uid: Some(self.uid.clone()),
-            resource_version: Some(self.resource_version.clone()),
-            field_path: None,
-        }
-    }
-}
-
 impl Status {
     /// The addresses that nodes with a pod answer for, separated by commas.
     pub fn announced_locally(&self) -> Option<&str> {
@@ -153,9 +91,9 @@ impl Status {
         self.conditions.iter().filter(|condition| condition["type"] != ANNOUNCED_LOCALLY).cloned().chain(own).collect()
     }
 
-    /// `None` stands for a host name.
-    pub fn addresses(&self) -> impl Iterator<Item = Option<IpAddr>> + '_ {
-        self.load_balancer.ingress.iter().map(|ingress| ingress.ip.parse().ok())
+    /// The order of age. Of objects of the same second, those with an address come first, so that they keep it.
+    pub fn age<'a>(&self, metadata: &'a DetailedMeta) -> (&'a str, bool, ObjectKey) {
+        (&metadata.creation_timestamp, self.load_balancer.ingress.is_empty(), metadata.key())
     }
 }
 
@@ -177,8 +115,7 @@ impl Service {
 
     /// Whether another controller has set the addresses. They are left to it, so MetalLB works without a class.
     pub fn is_foreign(&self) -> bool {
-        let is_ours = |owner: &Owner| owner.manager == MANAGER && owner.subresource == "status";
-        !self.status.load_balancer.ingress.is_empty() && !self.metadata.managed_fields.iter().any(is_ours)
+        !self.status.load_balancer.ingress.is_empty() && !self.metadata.has_status_manager(MANAGER)
     }
 
     pub fn is_local(&self) -> bool {
@@ -196,7 +133,7 @@ impl Service {
         let key = SHARING.iter().find_map(|name| self.metadata.annotations.get(*name)).filter(|key| !key.is_empty());
         Claim {
             owner: format!("Service {}", self.metadata.key()),
-            has: self.status.addresses().flatten().collect(),
+            has: self.status.load_balancer.addresses().flatten().collect(),
             chosen: self.chosen().into_iter().map(str::to_owned).collect(),
             families: families.collect(),
             sharing: key.map(|key| Sharing {

@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use component_helpers::gateways::GatewayAddress;
+
 use super::references::Fault;
-use super::types::{Address, Gateway};
+use super::types::Gateway;
 
 pub struct Addresses {
     /// Those of the servers' nodes, and their virtual address.
@@ -60,7 +62,7 @@ impl Addresses {
     }
 
     /// The addresses in the status of a Gateway: those that it asks for, or else the live ones.
-    pub fn published(&self, gateway: &Gateway, has_fault: bool) -> Vec<Address> {
+    pub fn published(&self, gateway: &Gateway, has_fault: bool) -> Vec<GatewayAddress> {
         if self.has_pool {
             return gateway.status.addresses.clone();
         }
@@ -72,7 +74,7 @@ impl Addresses {
             Some(_) => is_in(address, wanted(gateway)),
         };
         let chosen = self.nodes.iter().filter(is_chosen);
-        chosen.map(|address| Address { kind: Some("IPAddress".to_owned()), value: address.clone() }).collect()
+        chosen.map(|address| GatewayAddress { kind: Some("IPAddress".to_owned()), value: address.clone() }).collect()
     }
 }
 

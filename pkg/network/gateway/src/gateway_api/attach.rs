@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use apimachinery::labels::LabelSelector;
 use client::ObjectKey;
+use component_helpers::gateways::GROUP;
 
 use super::listeners::{ListenerState, do_hosts_meet};
 use super::references::Fault;
 use super::route_types::{ParentReference, Route, RouteKind};
-use super::types::{GROUP, Gateway};
+use super::types::Gateway;
 use crate::site::Site;
 
 /// A Gateway of this controller and its listeners.

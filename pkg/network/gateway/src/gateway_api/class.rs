@@ -1,15 +1,13 @@
 //! The GatewayClass `coracle`.
 
 use client::Client;
+use component_helpers::gateways::{CONTROLLER, GROUP};
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, PostParams};
 use serde_json::json;
 
 use super::kinds::VERSION;
-use super::types::GROUP;
 
 pub const CLASS: &str = "coracle";
-/// Classes with this controller belong to the gateway, whatever their names.
-pub const CONTROLLER: &str = "coracle.dev/gateway-controller";
 
 fn classes(client: &Client) -> Api<DynamicObject> {
     let kind = GroupVersionKind::gvk(GROUP, VERSION, "GatewayClass");

@@ -1,7 +1,8 @@
 //! Conditions of this controller, beside those of others.
 
+use component_helpers::meta::Condition;
+
 use super::references::Fault;
-use super::types::Condition;
 
 /// Types of conditions that the API gives to controllers. Others stay as they are.
 const OWN: [&str; 7] = [

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use client::{Cached, Handler, Informer, Informers, Scope, Source};
+use component_helpers::crds::CustomResourceDefinition;
+use component_helpers::gateways::{CONTROLLER, GROUP, GatewayClass};
 
-use super::class::CONTROLLER;
 use super::route_types::{Route, RouteKind};
-use super::types::{Definition, GROUP, Gateway, GatewayClass, ReferenceGrant};
+use super::types::{Gateway, ReferenceGrant};
 use crate::changes::{Pending, on_change};
 
 pub const VERSION: &str = "v1";
@@ -27,8 +28,8 @@ struct Kind<T> {
     plural: &'static str,
     /// In order of preference.
     versions: &'static [&'static str],
-    definition: Informer<Definition>,
-    _handler: Handler<Definition>,
+    definition: Informer<CustomResourceDefinition>,
+    _handler: Handler<CustomResourceDefinition>,
     objects: Option<Objects<T>>,
     /// Those of another version, until all are known.
     next: Option<Objects<T>>,
@@ -45,24 +46,20 @@ impl<T: Cached> Kind<T> {
         plural: &'static str,
         versions: &'static [&'static str],
     ) -> Self {
-        let definition = informers.get::<Definition>(Scope::object("", &format!("{plural}.{GROUP}")));
+        let definition = informers.get::<CustomResourceDefinition>(Scope::object("", &format!("{plural}.{GROUP}")));
         let handler = on_change(&definition, pending, |changes, _| changes.routes = true);
         Self { plural, versions, definition, _handler: handler, objects: None, next: None }
     }
 
-    fn definition(&self) -> Option<Arc<Definition>> {
+    fn definition(&self) -> Option<Arc<CustomResourceDefinition>> {
         self.definition.store().list().pop()
     }
 
     /// The version to follow: the current one as long as it is served.
     fn version(&self) -> Option<&'static str> {
         let definition = self.definition()?;
-        let mut conditions = definition.status.conditions.iter();
-        conditions.find(|condition| condition.kind == "Established" && condition.status == "True")?;
         let current = self.objects.as_ref().map(|objects| objects.version);
-        let is_served =
-            |name: &&str| definition.spec.versions.iter().any(|version| version.served && version.name == *name);
-        current.into_iter().chain(self.versions.iter().copied()).find(is_served)
+        current.into_iter().chain(self.versions.iter().copied()).find(|version| definition.serves(version))
     }
 
     fn refresh(&mut self, informers: &Informers, pending: &Arc<Pending>) {
@@ -160,9 +157,8 @@ impl Kinds {
             routes.refresh(informers, pending);
         }
         let routes = others.routes.iter().flat_map(|(kind, routes)| routes.list().into_iter().map(|r| (*kind, r)));
-        let annotation = definition.metadata.annotations.get("gateway.networking.k8s.io/bundle-version");
         Some(Snapshot {
-            bundle_version: annotation.cloned().unwrap_or_default(),
+            bundle_version: definition.metadata.annotations.bundle_version.clone(),
             classes: self.classes.list(),
             gateways: others.gateways.list(),
             routes: routes.collect(),

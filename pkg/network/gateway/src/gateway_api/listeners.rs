@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::ObjectKey;
+use component_helpers::gateways::GROUP;
 use rustls::sign::CertifiedKey;
 
 use super::references::{Fault, Grants};
 use super::route_types::RouteKind;
-use super::types::{GROUP, Gateway, Listener};
+use super::types::{Gateway, Listener};
 
 /// Finds a Secret's certificate.
 pub type FindCertificate<'a> = dyn FnMut(&ObjectKey) -> Result<Arc<CertifiedKey>, String> + 'a;

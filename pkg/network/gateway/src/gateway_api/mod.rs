@@ -28,6 +28,8 @@ use std::sync::Arc;
 
 use apimachinery::time::now_rfc3339;
 use client::{Handler, Informers, Scope, Store};
+use component_helpers::namespaces::Namespace;
+use component_helpers::nodes::{CONTROL_PLANE, Node};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -38,11 +40,9 @@ pub use self::listeners::{PortUse, UsedPorts};
 pub use self::plan::{Plan, Surroundings};
 pub use self::rules::Backends;
 use self::statuses::{GatewayNodes, StatusPatch, find_changes};
-use self::types::Namespace;
 use crate::Config;
 use crate::changes::{Pending, on_change};
-use crate::status::{CONTROL_PLANE, find_addresses, find_live_addresses};
-use crate::types::Node;
+use crate::status::{find_addresses, find_live_addresses};
 use crate::writes::insist;
 
 pub type Patches = Arc<[StatusPatch]>;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use client::ObjectKey;
+use component_helpers::gateways::CONTROLLER;
+use component_helpers::meta::DetailedMeta;
 
 use super::addresses::Addresses;
 use super::attach::{Attachments, FindLabels, OwnGateway, OwnGateways, Parent};
-use super::class::CONTROLLER;
 use super::kinds::Snapshot;
 use super::listeners::{FindCertificate, ListenerState, UsedPorts, do_hosts_meet, examine};
 use super::references::{Fault, Grants};
@@ -20,7 +21,6 @@ use crate::routes::{ListenerTable, PortRoutes};
 use crate::rule;
 use crate::site::Site;
 use crate::table::PathMatch;
-use crate::types::Metadata;
 
 /// What the plan depends on besides the objects of the API.
 pub struct Surroundings<'a> {
@@ -50,11 +50,6 @@ pub struct Plan<'a> {
     attachments: Attachments,
 }
 
-/// Whoever was there first is preferred.
-fn age(metadata: &Metadata) -> (&str, &str, &str) {
-    (&metadata.creation_timestamp, &metadata.namespace, &metadata.name)
-}
-
 impl<'a> Plan<'a> {
     pub fn new(snapshot: &'a Snapshot, around: Surroundings<'_>) -> Self {
         let grants = Grants(&snapshot.grants);
@@ -72,7 +67,7 @@ impl<'a> Plan<'a> {
             gateways.insert(key, OwnGateway { gateway, places, fault, listeners });
         }
         let mut sorted: Vec<_> = snapshot.routes.iter().collect();
-        sorted.sort_by_key(|(kind, route)| (age(&route.metadata), *kind));
+        sorted.sort_by_key(|(kind, route)| (route.metadata.creation_order(), *kind));
         let (mut routes, mut attachments) = (Vec::new(), Attachments::default());
         for (index, (kind, route)) in sorted.into_iter().enumerate() {
             let has_parent = route.spec.parent_refs.iter().any(|parent| gateways.contains_key(&parent.gateway(route)));
@@ -99,7 +94,7 @@ impl<'a> Plan<'a> {
     /// The listeners of the oldest Gateway come first: their certificates count for hosts that others have, too.
     fn served_listeners(&self) -> impl Iterator<Item = (Site, &ListenerState<'a>)> {
         let mut accepted: Vec<_> = self.gateways.values().filter(|own| own.fault.is_none()).collect();
-        accepted.sort_by_key(|own| age(&own.gateway.metadata));
+        accepted.sort_by_key(|own| own.gateway.metadata.creation_order());
         let listeners = accepted.into_iter().flat_map(|own| own.listeners.iter().map(move |listener| (own, listener)));
         let ready = listeners.filter(|(_, listener)| listener.is_ready());
         ready.flat_map(|(own, listener)| own.sites(listener).map(move |site| (site, listener)))
@@ -137,7 +132,7 @@ impl PlannedRoute<'_> {
         let hosts = &self.route.spec.hostnames;
         let hosts = hosts.iter().map(String::as_str).filter(|host| do_hosts_meet(host, listener_host));
         let all = self.route.spec.hostnames.is_empty().then_some("");
-        let Metadata { namespace, name, .. } = &self.route.metadata;
+        let DetailedMeta { namespace, name, .. } = &self.route.metadata;
         let metrics = RouteMetrics::of(self.kind.name(), namespace, name);
         for host in hosts.chain(all) {
             for (rule, matches) in &self.compiled.rules {
@@ -164,7 +159,7 @@ fn own_gateways(snapshot: &Snapshot) -> Vec<&Gateway> {
     let gateways = snapshot.gateways.iter().map(|gateway| &**gateway);
     let mut own: Vec<_> =
         gateways.filter(|gateway| accepted.contains(gateway.spec.gateway_class_name.as_str())).collect();
-    own.sort_by_key(|gateway| age(&gateway.metadata));
+    own.sort_by_key(|gateway| gateway.metadata.creation_order());
     own
 }
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use client::ObjectKey;
+use component_helpers::gateways::GROUP;
 
-use super::types::{GROUP, Reference, ReferenceGrant};
+use super::types::{Reference, ReferenceGrant};
 
 /// Why something does not work, as a condition's reason and message.
 #[derive(Clone, Debug, Eq, PartialEq)]

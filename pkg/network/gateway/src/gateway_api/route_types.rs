@@ -1,10 +1,11 @@
 //! HTTPRoutes and GRPCRoutes. One type serves both: they differ in the form of `matches[].method`.
 
 use client::ObjectKey;
+use component_helpers::gateways::Specification;
+use component_helpers::meta::{Condition, DetailedMeta};
 use serde::{Deserialize, Serialize};
 
-use super::types::{Condition, Reference, Specification};
-use crate::types::Metadata;
+use super::types::Reference;
 
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum RouteKind {
@@ -33,7 +34,7 @@ impl RouteKind {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Route {
-    pub metadata: Metadata,
+    pub metadata: DetailedMeta,
     pub spec: Specification<RouteSpec>,
     pub status: RouteStatus,
 }

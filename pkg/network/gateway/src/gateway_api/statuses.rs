@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use component_helpers::gateways::{CONTROLLER, GROUP, GatewayClass};
+use component_helpers::meta::{Condition, DetailedMeta};
 use serde_json::{Value, json};
 
 use super::addresses::Addresses;
 use super::attach::OwnGateway;
-use super::class::CONTROLLER;
 use super::conditions::{Wanted, merge};
 use super::kinds::{Snapshot, VERSION};
 use super::listeners::ListenerState;
 use super::plan::{Plan, PlannedRoute};
 use super::references::Fault;
 use super::route_types::{ParentReference, ParentStatus};
-use super::types::{Condition, GROUP, GatewayClass, GatewayStatus, GroupKind, ListenerStatus};
-use crate::types::Metadata;
+use super::types::{GatewayStatus, GroupKind, ListenerStatus};
 
 /// The optional features of the API that the gateway has, in order.
 const FEATURES: &[&str] = &[
@@ -56,7 +56,7 @@ pub struct StatusPatch {
 }
 
 impl StatusPatch {
-    fn new(plural: &str, metadata: &Metadata, status: Value) -> Self {
+    fn new(plural: &str, metadata: &DetailedMeta, status: Value) -> Self {
         let namespace = match metadata.namespace.as_str() {
             "" => String::new(),
             namespace => format!("/namespaces/{namespace}"),

@@ -3,6 +3,7 @@
 use compact_str::CompactString;
 use serde::Deserialize;
 
+/// A view of its own: the scheduler's needs neither the status nor the UID.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Attachment {

@@ -3,15 +3,14 @@
 use apimachinery::labels::LabelSelector;
 use apimachinery::quantity::Quantity;
 use compact_str::CompactString;
+use component_helpers::meta::ObjectMeta;
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::types::Metadata;
 
 /// The drivers of a node.
 #[derive(Debug, Default, Deserialize)]
 pub struct CsiNode {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta,
     #[serde(default)]
     spec: CsiNodeSpec,
 }
@@ -51,7 +50,7 @@ impl CsiNode {
 
 #[derive(Debug, Default, Deserialize)]
 pub struct CsiDriver {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta,
     #[serde(default)]
     pub spec: CsiDriverSpec,
 }
@@ -70,7 +69,7 @@ pub struct CsiDriverSpec {
 /// A volume that is attached to a node, or will be.
 #[derive(Debug, Default, Deserialize)]
 pub struct Attachment {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta,
     #[serde(default)]
     pub spec: AttachmentSpec,
 }
@@ -95,7 +94,7 @@ pub struct AttachedSource {
 #[derive(Debug, Deserialize)]
 #[serde(from = "Wire")]
 pub struct Room {
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta,
     pub class: CompactString,
     /// The largest volume that can be created.
     pub bytes: Option<i64>,
@@ -108,7 +107,7 @@ client::cached!(Room, "storage.k8s.io", "v1", "csistoragecapacities", at metadat
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Wire {
-    metadata: Metadata,
+    metadata: ObjectMeta,
     #[serde(default)]
     storage_class_name: CompactString,
     #[serde(default)]
