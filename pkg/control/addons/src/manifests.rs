@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use client::{Client, EventType, Recorder, raw};
+use component_base::backoff::Backoff;
 use component_base::watcher::PathWatcher;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{Api, DynamicObject, GroupVersionKind, Patch, PatchParams};
@@ -55,7 +56,8 @@ struct Attempt {
 
 /// Runs until it is dropped, or until the folder cannot be watched.
 pub async fn run(config: Config) -> io::Result<()> {
-    let (mut attempts, mut pause) = (HashMap::<PathBuf, Attempt>::new(), RETRY_FIRST);
+    let mut attempts = HashMap::<PathBuf, Attempt>::new();
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
     loop {
         std::fs::create_dir_all(&config.folder)?;
         let watcher = PathWatcher::new(files::list(&config.folder).folders)?;
@@ -69,10 +71,10 @@ pub async fn run(config: Config) -> io::Result<()> {
         tokio::select! {
             changed = watcher.changed() => {
                 changed?;
-                pause = RETRY_FIRST;
+                backoff.reset();
                 tokio::time::sleep(SETTLE).await;
             }
-            () = tokio::time::sleep(pause), if has_failed => pause = (pause * 2).min(RETRY_MAX),
+            () = backoff.wait(), if has_failed => {}
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::ObjectKey;
+use component_base::backoff::exponential_delay;
 
 use crate::configuration::Backoff;
 use crate::events::{Events, Wakes};
@@ -288,8 +289,7 @@ impl SchedulingQueue {
 
 /// The first failure waits for the initial time; each further one doubles it, up to the maximum.
 fn backoff(times: Backoff, attempts: u32) -> Duration {
-    let factor = 1_u32.checked_shl(attempts.saturating_sub(1)).unwrap_or(u32::MAX);
-    times.initial.saturating_mul(factor).min(times.max)
+    exponential_delay(times.initial, times.max, attempts.saturating_sub(1))
 }
 
 /// The names of the pod's claims of both kinds. Equal names only cause an attempt too many.

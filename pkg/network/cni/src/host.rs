@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use component_base::durable;
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use netlink::Link;
@@ -168,7 +169,12 @@ fn note_installed(options: &Options) -> Result<(), Error> {
     if fs::read_to_string(&note).is_ok_and(|noted| noted == text) {
         return Ok(());
     }
-    fs::write(&note, text).map_err(Error::io(format!("writing {}", note.display())))
+    write_file(&note, &text)
+}
+
+fn write_file(path: &Path, text: &str) -> Result<(), Error> {
+    let failed = Error::io(format!("writing {}", path.display()));
+    durable::write(path, 0o644, text.as_bytes()).map_err(|error| failed(error.cause))
 }
 
 /// Frees the addresses and ports of pods whose interface is gone without a DEL. Very recent reservations are kept:
@@ -221,7 +227,7 @@ fn install_link(program: &Path, link: &Path) -> Result<(), Error> {
         _ => {}
     }
     std::os::unix::fs::symlink(program, &fresh).map_err(failed())?;
-    fs::rename(&fresh, link).map_err(failed())
+    durable::rename(&fresh, link).map_err(failed())
 }
 
 fn conflist_plugin(options: &Options) -> serde_json::Value {
@@ -250,11 +256,8 @@ fn write_conflist(options: &Options) -> Result<(), Error> {
         return Ok(());
     }
     let text = serde_json::to_string_pretty(&list).map_err(Error::Decode)?;
-    let failed = || Error::io(format!("writing {}", path.display()));
-    fs::create_dir_all(&options.conf_dir).map_err(failed())?;
-    let fresh = path.with_extension("new");
-    fs::write(&fresh, text).map_err(failed())?;
-    fs::rename(&fresh, &path).map_err(failed())
+    fs::create_dir_all(&options.conf_dir).map_err(Error::io(format!("writing {}", path.display())))?;
+    write_file(&path, &text)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use component_base::durable;
 use component_helpers::namespaces::Namespace;
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +25,7 @@ pub struct Saved {
 /// Writes the file so that a power cut leaves the old or the new contents.
 pub async fn write(path: &Path, saved: &Saved) -> io::Result<()> {
     let (path, bytes) = (path.to_owned(), serde_json::to_vec(saved)?);
-    tokio::task::spawn_blocking(move || pki::write_private(&path, &bytes)).await?.map_err(io::Error::other)
+    tokio::task::spawn_blocking(move || durable::write_private(&path, &bytes)).await?.map_err(io::Error::other)
 }
 
 /// Returns nothing if there is no readable file: then no policy was known.

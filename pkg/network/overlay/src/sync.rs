@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::{Change, EventType, ObjectReference, Scope, Store};
 use component_base::Shutdown;
+use component_base::backoff::Backoff;
 use ipnet::IpNet;
 use kube::api::{Api, Patch, PatchParams};
 use netlink::{Event, Watch};
@@ -78,20 +79,27 @@ struct Overlay {
     problems: BTreeSet<String>,
     /// This node's own endpoints, as last logged.
     told: Vec<End>,
-    retry: Duration,
+    backoff: Backoff,
 }
 
 impl Overlay {
     fn new(config: Config, nodes: Store<Node>) -> Result<Self, Error> {
         let kernel = Kernel::open(config.backend)?;
-        Ok(Self { config, nodes, kernel, problems: BTreeSet::new(), told: Vec::new(), retry: RETRY_MIN })
+        Ok(Self {
+            config,
+            nodes,
+            kernel,
+            problems: BTreeSet::new(),
+            told: Vec::new(),
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
+        })
     }
 
     /// Syncs once. After a failure it returns the delay before the next attempt.
     async fn sync_or_retry(&mut self) -> Option<Duration> {
         match self.sync().await {
             Ok(()) => {
-                self.retry = RETRY_MIN;
+                self.backoff.reset();
                 None
             }
             Err(error) => {
@@ -99,9 +107,7 @@ impl Overlay {
                 if client::should_log(error.to_string()) {
                     tracing::error!(%error, cause, "pods of other nodes may be unreachable; retrying");
                 }
-                let wait = self.retry;
-                self.retry = (self.retry * 2).min(RETRY_MAX);
-                Some(wait)
+                Some(self.backoff.next_delay())
             }
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::{Change, Index, ObjectKey, Scope, Store};
 use component_base::Shutdown;
+use component_base::backoff::Backoff;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
 use nft::Error;
@@ -29,7 +30,7 @@ const COALESCE: Duration = Duration::from_millis(20);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The first and the longest delay after a failed transaction.
-const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// The interval between two looks at the sysctls and the listening sockets.
 const HOST_INTERVAL: Duration = Duration::from_secs(5);
@@ -126,7 +127,7 @@ struct Proxy {
     health: HealthPorts,
     /// The ports to serve, each with its Service and the number of endpoints on this node.
     health_ports: BTreeMap<u16, (ObjectKey, usize)>,
-    retry: Duration,
+    backoff: Backoff,
 }
 
 impl Proxy {
@@ -143,7 +144,7 @@ impl Proxy {
             load_balancers: HashSet::new(),
             health: HealthPorts::default(),
             health_ports: BTreeMap::new(),
-            retry: RETRY_MIN,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
         }
     }
 
@@ -241,10 +242,9 @@ impl Proxy {
                 }
                 metrics::FAILURES.inc();
                 self.tables.iter_mut().for_each(Table::forget_applied);
-                self.retry = (self.retry * 2).min(RETRY_MAX);
-                return self.retry;
+                return self.backoff.next_delay();
             }
-            self.retry = RETRY_MIN;
+            self.backoff.reset();
             follow_guard(&self.config);
             if self.report(Ok(())) {
                 // The kernel has these settings only once rules have loaded its connection tracking.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use component_base::durable;
 use tokio::sync::watch;
 
 use crate::detector::Verdicts;
@@ -20,7 +21,7 @@ pub async fn keep(file: &Path, mut verdicts: watch::Receiver<Verdicts>) {
     while verdicts.changed().await.is_ok() {
         let bytes = serde_json::to_vec(&*verdicts.borrow_and_update()).unwrap_or_default();
         let path = file.to_owned();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || pki::write_private(&path, &bytes)).await {
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || durable::write_private(&path, &bytes)).await {
             if client::should_log(file) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "cannot save the state of the peers");
             }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use component_base::backoff::exponential_delay;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -30,7 +31,7 @@ impl Backoffs {
         let known = waits.get(&place).copied();
         let left = known.map_or(Duration::ZERO, |wait| wait.length.saturating_sub(now.duration_since(wait.since)));
         if left.is_zero() {
-            let length = known.map_or(FIRST, |wait| (2 * wait.length).min(LONGEST));
+            let length = known.map_or(FIRST, |wait| exponential_delay(wait.length, LONGEST, 1));
             waits.insert(place, Wait { since: now, length });
         }
         left

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use component_base::backoff::exponential_delay;
 use tokio::time::Instant;
 
 /// Delays of the requests after a change. There are several, because the server learns of a definition by its own watch
@@ -42,10 +43,7 @@ impl Schedule {
         self.last = Some(now);
         self.looks = (self.looks + 1).min(LOOKS.len());
         self.failures = if failed { self.failures + 1 } else { 0 };
-        let retry = || {
-            let doubled = RETRY_MIN.saturating_mul(1 << (self.failures - 1).min(8));
-            doubled.min(RETRY_MAX)
-        };
+        let retry = || exponential_delay(RETRY_MIN, RETRY_MAX, self.failures - 1);
         let wait = LOOKS.get(self.looks).copied().or_else(|| failed.then(retry));
         self.next = wait.map(|wait| now + wait);
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::backoff::exponential_delay;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -34,7 +35,7 @@ impl Backoff {
     /// Time until a pod may be replaced.
     pub(super) fn left(&self, now: Timestamp) -> Duration {
         let Some(last) = self.last.filter(|_| self.failures > 0) else { return Duration::ZERO };
-        let wait = BACKOFF_MIN.saturating_mul(1 << (self.failures - 1).min(16)).min(BACKOFF_MAX);
+        let wait = exponential_delay(BACKOFF_MIN, BACKOFF_MAX, self.failures - 1);
         let passed = Duration::try_from(now.duration_since(last)).unwrap_or_default();
         wait.saturating_sub(passed)
     }

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use client::{Cached as _, Change, ObjectKey, Scope, Store, WorkQueue};
 use compact_str::CompactString;
+use component_base::backoff::Backoff;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use k8s_openapi::api::storage::v1::StorageClass;
 use parking_lot::Mutex;
@@ -62,7 +63,7 @@ struct Provisioner {
     /// The last valid configuration, or why there is none.
     config: Mutex<Result<Arc<config::Config>, String>>,
     /// The delay after the next failure, by volume.
-    retries: Mutex<HashMap<CompactString, Duration>>,
+    retries: Mutex<HashMap<CompactString, Backoff>>,
     queue: WorkQueue<Key>,
 }
 
@@ -153,9 +154,7 @@ impl Provisioner {
 
     /// The delay after another failure of a volume.
     fn retry(&self, volume: &CompactString) -> Duration {
-        let mut retries = self.retries.lock();
-        let next = retries.entry(volume.clone()).or_insert(RETRY_MIN);
-        std::mem::replace(next, (*next * 2).min(RETRY_MAX))
+        self.retries.lock().entry(volume.clone()).or_insert(Backoff::new(RETRY_MIN, RETRY_MAX)).next_delay()
     }
 
     fn on_settings(&self, change: &Change<ConfigMap>) {
