@@ -72,7 +72,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("object_store", &["offsite"]),
     ("age", &["offsite"]),
     ("redb", &["raft", "mvcc", "storage"]),
-    ("axum", &["apiserver", "kubelet"]),
+    ("axum", &["apiserver", "kubelet", "proxy"]),
     ("rtnetlink", &["netlink"]),
     ("rcgen", &[]),
     ("openssl", &[]),

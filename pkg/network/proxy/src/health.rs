@@ -1,5 +1,5 @@
 //! Tells load balancers whether this node has endpoints of a Service (`healthCheckNodePort`), and whether its proxy works
-//! (kube-proxy's port 10256).
+//! (kube-proxy's port 10256). Follows <https://kubernetes.io/docs/reference/networking/virtual-ips/>.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -7,10 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use axum::routing::any;
+use axum::{Json, Router};
 use client::{ObjectKey, Store};
 use component_base::Shutdown;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use component_base::backoff::Backoff;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
 
 use crate::types::Node;
@@ -18,14 +27,14 @@ use crate::types::Node;
 /// Outside load balancers check the node at this port.
 pub const HEALTH_PORT: u16 = 10256;
 const MODE_PORT: u16 = 10249;
+const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-const OK: &str = "200 OK";
-const UNAVAILABLE: &str = "503 Service Unavailable";
-const JSON: &str = "application/json";
 
 /// The number of concurrent requests per port, and the timeout of one.
 const CONCURRENT: usize = 64;
 const LIMIT: Duration = Duration::from_secs(5);
+/// The longest head of a request. hyper accepts no lower limit.
+const HEAD_MAX: usize = 8192;
 
 struct Served {
     service: ObjectKey,
@@ -53,10 +62,10 @@ impl HealthPorts {
             let served = self.served.entry(*port).or_insert_with(|| {
                 let served =
                     Served { service: service.clone(), local_endpoints: Arc::default(), stop: shutdown.child() };
-                let (port, key, count, stop) =
-                    (*port, service.clone(), served.local_endpoints.clone(), served.stop.clone());
-                let answer = move |_: &str| answer(&key, count.load(Ordering::Relaxed));
-                shutdown.spawn(async move { stop.race(serve((Ipv4Addr::UNSPECIFIED, port).into(), answer)).await });
+                let router = service_router(service.clone(), served.local_endpoints.clone());
+                let serving = serve((Ipv4Addr::UNSPECIFIED, *port).into(), router);
+                let stop = served.stop.clone();
+                shutdown.spawn(async move { stop.race(serving).await });
                 served
             });
             served.local_endpoints.store(*count, Ordering::Relaxed);
@@ -71,11 +80,11 @@ pub fn serve_own(
     name: String,
     stop: &Shutdown,
 ) {
-    let own = move |path: &str| {
-        let is_eligible = !nodes.get("", &name).is_some_and(|node| node.is_leaving());
-        own_answer(path, *health.borrow() == Some(Ok(())), is_eligible)
-    };
-    let mode = |path: &str| if path == "/proxyMode" { response(OK, "text/plain", "", "nftables") } else { not_found() };
+    let own = proxy_router(move || ProxyHealth {
+        is_eligible: !nodes.get("", &name).is_some_and(|node| node.is_leaving()),
+        is_healthy: *health.borrow() == Some(Ok(())),
+    });
+    let mode = Router::new().route("/proxyMode", any(async || plain_text("nftables"))).fallback(not_found);
     let ports = async move {
         tokio::join!(
             serve((Ipv4Addr::UNSPECIFIED, HEALTH_PORT).into(), own),
@@ -86,94 +95,135 @@ pub fn serve_own(
     stop.spawn(async move { end.race(ports).await });
 }
 
-/// `/healthz` also fails for a node that is about to be removed, so that load balancers leave it in time.
-fn own_answer(path: &str, is_healthy: bool, is_eligible: bool) -> String {
-    let is_well = match path {
-        "/healthz" => is_healthy && is_eligible,
-        "/livez" => is_healthy,
-        _ => return not_found(),
-    };
-    // Rules are applied as they change, so a healthy proxy is up to date now.
-    let now = apimachinery::time::format(jiff::Timestamp::now());
-    let body =
-        serde_json::json!({"lastUpdated": now, "currentTime": now, "healthy": is_healthy, "nodeEligible": is_eligible});
-    response(if is_well { OK } else { UNAVAILABLE }, JSON, "", &body.to_string())
+struct ProxyHealth {
+    is_healthy: bool,
+    /// False for a node that is about to be removed.
+    is_eligible: bool,
 }
 
-/// `answer` returns the response for a path.
-async fn serve(address: SocketAddr, answer: impl Fn(&str) -> String + Send + Sync + 'static) {
-    let mut attempts = 0;
+impl ProxyHealth {
+    fn response(self, must_be_eligible: bool) -> (StatusCode, Json<Value>) {
+        let Self { is_healthy, is_eligible } = self;
+        // Rules are applied as they change, so a healthy proxy is up to date now.
+        let now = apimachinery::time::format(jiff::Timestamp::now());
+        let body = json!({"lastUpdated": now, "currentTime": now, "healthy": is_healthy, "nodeEligible": is_eligible});
+        (status(is_healthy && (is_eligible || !must_be_eligible)), Json(body))
+    }
+}
+
+/// `/healthz` also fails for a node that is about to be removed, so that load balancers leave it in time.
+fn proxy_router(health: impl Fn() -> ProxyHealth + Send + Sync + 'static) -> Router {
+    let health = Arc::new(health);
+    let check = |must_be_eligible| {
+        let health = health.clone();
+        any(move || async move { health().response(must_be_eligible) })
+    };
+    Router::new().route("/healthz", check(true)).route("/livez", check(false)).fallback(not_found)
+}
+
+/// Gives the same response for every method and path.
+fn service_router(service: ObjectKey, local_endpoints: Arc<AtomicUsize>) -> Router {
+    Router::new().fallback(move || async move {
+        let count = local_endpoints.load(Ordering::Relaxed);
+        let body = json!({
+            "service": { "namespace": service.namespace.as_str(), "name": service.name.as_str() },
+            "localEndpoints": count,
+            "serviceProxyHealthy": true,
+        });
+        (status(count > 0), [("x-load-balancing-endpoint-weight", count)], Json(body))
+    })
+}
+
+fn status(is_well: bool) -> StatusCode {
+    if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+}
+
+fn plain_text(text: &'static str) -> impl IntoResponse {
+    ([(CONTENT_TYPE, "text/plain")], text)
+}
+
+async fn not_found() -> impl IntoResponse {
+    (StatusCode::NOT_FOUND, plain_text("404 page not found\n"))
+}
+
+async fn serve(address: SocketAddr, router: Router) {
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let listener = loop {
         match component_base::listen(address).await {
             Ok(listener) => break listener,
             // The first attempt can meet the process that this one replaces.
-            Err(error) if attempts == 1 => {
+            Err(error) if backoff.failures() == 1 => {
                 tracing::warn!(%address, %error, "cannot serve the health check port, retrying")
             }
             Err(_) => {}
         }
-        attempts += 1;
-        tokio::time::sleep(Duration::from_secs(attempts).min(RETRY_MAX)).await;
+        backoff.wait().await;
     };
-    let (slots, answer) = (Arc::new(Semaphore::new(CONCURRENT)), Arc::new(answer));
+    let slots = Arc::new(Semaphore::new(CONCURRENT));
     loop {
         let (Ok((connection, _)), Ok(slot)) = (listener.accept().await, slots.clone().acquire_owned().await) else {
             continue;
         };
-        let answer = answer.clone();
+        let serving = serve_connection(connection, router.clone());
         tokio::spawn(async move {
             // Errors of a connection concern only its client.
-            let _ = tokio::time::timeout(LIMIT, converse(connection, &*answer)).await;
+            let _ = tokio::time::timeout(LIMIT, serving).await;
             drop(slot);
         });
     }
 }
 
-async fn converse(mut connection: TcpStream, answer: &impl Fn(&str) -> String) -> std::io::Result<()> {
-    let mut head = [0; 4096];
-    let mut read = 0;
-    while read < head.len() && !head[..read].windows(4).any(|w| w == b"\r\n\r\n") {
-        match connection.read(&mut head[read..]).await? {
-            0 => break,
-            more => read += more,
-        }
-    }
-    let answer = answer(String::from_utf8_lossy(&head[..read]).split([' ', '?']).nth(1).unwrap_or_default());
-    connection.write_all(answer.as_bytes()).await?;
-    connection.shutdown().await
-}
-
-fn not_found() -> String {
-    response("404 Not Found", "text/plain", "", "404 page not found\n")
-}
-
-/// Each of the `headers` ends with a line break.
-fn response(status: &str, kind: &str, headers: &str, body: &str) -> String {
-    let length = body.len();
-    format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n{headers}Connection: close\r\n\r\n{body}"
-    )
-}
-
-fn answer(service: &ObjectKey, local_endpoints: usize) -> String {
-    let status = if local_endpoints > 0 { OK } else { UNAVAILABLE };
-    let body = serde_json::json!({
-        "service": { "namespace": service.namespace.as_str(), "name": service.name.as_str() },
-        "localEndpoints": local_endpoints,
-        "serviceProxyHealthy": true,
-    });
-    response(status, JSON, &format!("X-Load-Balancing-Endpoint-Weight: {local_endpoints}\r\n"), &body.to_string())
+/// Serves one request. Simple checkers close their side after it, and match headers by their case.
+async fn serve_connection(connection: impl AsyncRead + AsyncWrite + Unpin, router: Router) -> hyper::Result<()> {
+    let mut http = http1::Builder::new();
+    http.keep_alive(false).half_close(true).title_case_headers(true).auto_date_header(false).max_buf_size(HEAD_MAX);
+    http.serve_connection(TokioIo::new(connection), TowerToHyperService::new(router)).await
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
-    #[test]
-    fn a_node_that_leaves_is_alive_but_not_healthy() {
-        let is_ok =
-            |path, is_healthy, is_eligible| own_answer(path, is_healthy, is_eligible).starts_with("HTTP/1.1 200");
-        assert!(is_ok("/healthz", true, true) && is_ok("/livez", true, false));
-        assert!(!is_ok("/healthz", true, false) && !is_ok("/livez", false, true) && !is_ok("/other", true, true));
+    async fn ask(router: Router, method_and_path: &str) -> String {
+        let (mut client, server) = tokio::io::duplex(HEAD_MAX);
+        client.write_all(format!("{method_and_path} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
+        client.shutdown().await.unwrap();
+        serve_connection(server, router).await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    #[tokio::test]
+    async fn a_node_that_leaves_is_alive_but_not_healthy() {
+        for (request, is_healthy, is_eligible, code) in [
+            ("GET /healthz?verbose", true, true, 200),
+            ("HEAD /livez", true, false, 200),
+            ("GET /healthz", true, false, 503),
+            ("OPTIONS /livez", false, true, 503),
+            ("GET /healthz/", true, true, 404),
+        ] {
+            let response = ask(proxy_router(move || ProxyHealth { is_healthy, is_eligible }), request).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {code}")), "{request}: {response}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_service_is_as_heavy_as_its_local_endpoints() {
+        for (count, code) in [(0, 503), (2, 200)] {
+            let router = service_router(ObjectKey::new("ns", "web"), Arc::new(AtomicUsize::new(count)));
+            let response = ask(router, "GET /any").await;
+            for part in [
+                &format!("HTTP/1.1 {code}"),
+                &format!("X-Load-Balancing-Endpoint-Weight: {count}\r\n"),
+                &format!(r#""localEndpoints":{count}"#),
+                "Content-Type: application/json\r\n",
+                "Connection: close\r\n",
+            ] {
+                assert!(response.contains(part), "{part}: {response}");
+            }
+        }
     }
 }
