@@ -16,6 +16,7 @@ use client::{Client, Informer, Informers, ObjectKey, Recorder, Scope, Store};
 use component_base::Shutdown;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tracing::Instrument as _;
 
 use crate::cluster::{Cluster, NodeIndex};
 use crate::configuration::Configuration;
@@ -190,28 +191,37 @@ impl Driver {
                 false => return decided > 0,
             };
             let (Some(Ok(permit)), Some((key, pod))) = (permit, self.queue.pop()) else { return false };
-            if let Some(group) = pod.group()
-                && !self.is_alone(&key, &group).await
-            {
-                continue;
+            let span = tracing::debug_span!("schedule_one", pod = %key);
+            if !self.schedule_one(key, pod, permit).instrument(span).await {
+                return false;
             }
-            let Some(scheduler) = self.schedulers.get_mut(&pod.spec.scheduler_name) else { continue };
-            let started = Instant::now();
-            self.queue.begin(&key, started);
-            let choosing = choice::choose_node(scheduler, &self.extenders, &pod, &mut self.cluster);
-            let Some(outcome) = self.shutdown.race(choosing).await else { return false };
-            metrics::ALGORITHM_SECONDS.observe(started.elapsed().as_secs_f64());
-            match outcome {
-                Ok(index) => {
-                    if let Some(assumed) = self.assume(key, pod, index) {
-                        self.commit(assumed, Some(permit));
-                    }
+        }
+        true
+    }
+
+    /// Makes one attempt for a pod, or for its gang; false after shutdown.
+    async fn schedule_one(&mut self, key: ObjectKey, pod: Arc<Pod>, permit: OwnedSemaphorePermit) -> bool {
+        if let Some(group) = pod.group()
+            && !self.is_alone(&key, &group).await
+        {
+            return true;
+        }
+        let Some(scheduler) = self.schedulers.get_mut(&pod.spec.scheduler_name) else { return true };
+        let started = Instant::now();
+        self.queue.begin(&key, started);
+        let choosing = choice::choose_node(scheduler, &self.extenders, &pod, &mut self.cluster);
+        let Some(outcome) = self.shutdown.race(choosing).await else { return false };
+        metrics::ALGORITHM_SECONDS.observe(started.elapsed().as_secs_f64());
+        match outcome {
+            Ok(index) => {
+                if let Some(assumed) = self.assume(key, pod, index) {
+                    self.commit(assumed, Some(permit));
                 }
-                Err(Failure::NoFit(error)) => self.no_node(key, pod, &error).await,
-                Err(Failure::Error(error)) => {
-                    self.queue.failed(&key, Wakes::BACKOFF, Instant::now());
-                    self.report_error(key, pod, error);
-                }
+            }
+            Err(Failure::NoFit(error)) => self.no_node(key, pod, &error).await,
+            Err(Failure::Error(error)) => {
+                self.queue.failed(&key, Wakes::BACKOFF, Instant::now());
+                self.report_error(key, pod, error);
             }
         }
         true
@@ -260,7 +270,8 @@ impl Driver {
         let (writer, reports, places) = (self.writer.clone(), self.reports.clone(), self.bindings.clone());
         let (extenders, begun) = (self.extenders.clone(), self.queue.begun(&key));
         metrics::BINDING.inc();
-        self.shutdown.spawn(async move {
+        let span = tracing::debug_span!("bind", pod = %key, node);
+        let binding = async move {
             let permit = slot(permit, places).await;
             let outcome = match extenders.bind(&pod, &node).await {
                 Some(outcome) => outcome.inspect(|()| writer.scheduled(&pod, &node)),
@@ -273,7 +284,8 @@ impl Driver {
                 let _ = reports.send(Report::Failed { key, pod, error }).await;
             }
             drop(permit);
-        });
+        };
+        self.shutdown.spawn(binding.instrument(span));
     }
 
     fn take_in(&mut self, report: Report) {
