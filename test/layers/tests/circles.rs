@@ -10,10 +10,8 @@ use std::path::{Path, PathBuf};
 const ALLOWED: &[(&str, usize, &str)] = &[
     ("pkg/base/apimachinery", 2, "field owners follow patches, and apply patches need the owners"),
     ("pkg/base/cel", 9, "values compare and print themselves with functions of the library"),
-    ("pkg/network/cni", 3, "host ports are part of the plugin that also cleans them up"),
     ("pkg/node/cri", 3, "containerd's own API completes the CRI service"),
     ("pkg/store/mvcc", 2, "the change feed reads the store that feeds it"),
-    ("pkg/control/scheduler", 8, "the cluster's state and its types are built from each other"),
     ("pkg/store/storage", 3, "lists and updates are methods of the storage"),
 ];
 

@@ -67,3 +67,13 @@ pub async fn write_status<K: Reported>(client: &Client, object: &K, status: K::S
         outcome => Ok(outcome.map(|_| true)?),
     }
 }
+
+/// A length as a status has it.
+pub fn count(number: usize) -> i32 {
+    i32::try_from(number).unwrap_or(i32::MAX)
+}
+
+/// Go leaves a zero out of the JSON.
+pub fn nonzero(number: i32) -> Option<i32> {
+    (number != 0).then_some(number)
+}

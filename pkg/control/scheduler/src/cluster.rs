@@ -12,11 +12,9 @@ use crate::groups::Members;
 use crate::nominations::Nominations;
 use crate::resources::Resources;
 use crate::terms::{Selection, Terms};
+pub use crate::topology::NodeIndex;
 use crate::topology::Topology;
 use crate::types::{Labels, Node, Pod};
-
-/// A node's number; an index into [`Cluster::slots`].
-pub type NodeIndex = usize;
 
 /// A node with its pods.
 #[derive(Clone, Debug)]
@@ -234,7 +232,8 @@ impl Cluster {
         if let Some(known) = self.topologies.get(key) {
             return known.clone();
         }
-        let topology = Arc::new(Topology::of(key, self));
+        let values = self.nodes().filter_map(|(index, info)| Some((index, info.label(key)?)));
+        let topology = Arc::new(Topology::new(self.slots(), values));
         self.topologies.insert(key.to_owned(), topology.clone());
         topology
     }

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::cluster::NodeIndex;
 use crate::terms::Selection;
+use crate::topology::NodeIndex;
 use crate::types::{Labels, Pod};
 
 /// The number of rules with live counts; beyond it, the least recently used one is dropped.
@@ -21,7 +21,8 @@ struct Counter {
 
 impl Counter {
     fn counts(&self, pod: &Pod, namespaces: &HashMap<String, Labels>) -> bool {
-        (self.with_terminating || !pod.is_deleting()) && self.selections.iter().all(|s| s.matches(pod, namespaces))
+        (self.with_terminating || !pod.is_deleting())
+            && self.selections.iter().all(|s| s.matches(&pod.metadata, namespaces))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use apimachinery::labels::{LabelSelector, Operator, Requirement};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as ApiSelector;
 
-use crate::types::Labels;
+use crate::metadata::Labels;
 
 /// Whether a compiled selector matches these labels.
 pub fn matches(selector: &LabelSelector, labels: &Labels) -> bool {

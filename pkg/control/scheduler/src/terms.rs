@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use apimachinery::labels::LabelSelector;
-use k8s_openapi::api::core::v1::{PodAffinityTerm, WeightedPodAffinityTerm};
+use k8s_openapi::api::core::v1::{Affinity, PodAffinityTerm, WeightedPodAffinityTerm};
 
+use crate::metadata::{Labels, Metadata};
 use crate::selector;
-use crate::types::{Labels, Pod};
 
 /// The pods that a rule is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,14 +27,14 @@ impl Selection {
         self.namespace_selector.as_ref().is_some_and(|selector| !selector.is_everything())
     }
 
-    pub fn matches(&self, pod: &Pod, namespaces: &HashMap<String, Labels>) -> bool {
-        let namespace = &pod.metadata.namespace;
+    pub fn matches(&self, pod: &Metadata, namespaces: &HashMap<String, Labels>) -> bool {
+        let namespace = &pod.namespace;
         let is_selected = |selector: &LabelSelector| {
             selector.is_everything()
                 || namespaces.get(namespace).is_some_and(|labels| selector::matches(selector, labels))
         };
         (self.namespaces.contains(namespace) || self.namespace_selector.as_ref().is_some_and(is_selected))
-            && selector::matches(&self.selector, &pod.metadata.labels)
+            && selector::matches(&self.selector, &pod.labels)
     }
 }
 
@@ -46,17 +46,17 @@ pub struct Term {
 }
 
 impl Term {
-    fn compile(term: &PodAffinityTerm, owner: &Pod) -> Self {
+    fn compile(term: &PodAffinityTerm, owner: &Metadata) -> Self {
         let mut namespaces = term.namespaces.clone().unwrap_or_default();
         let namespace_selector = term.namespace_selector.as_ref().map(|s| selector::compile(Some(s)));
         if namespaces.is_empty() && namespace_selector.is_none() {
-            namespaces.push(owner.metadata.namespace.clone());
+            namespaces.push(owner.namespace.clone());
         }
         let selector = selector::compile(term.label_selector.as_ref());
         Self { key: term.topology_key.clone(), pods: Selection { namespaces, namespace_selector, selector } }
     }
 
-    pub fn matches(&self, pod: &Pod, namespaces: &HashMap<String, Labels>) -> bool {
+    pub fn matches(&self, pod: &Metadata, namespaces: &HashMap<String, Labels>) -> bool {
         self.pods.matches(pod, namespaces)
     }
 }
@@ -74,8 +74,7 @@ pub struct Terms {
 
 impl Terms {
     /// `None` for a pod without inter-pod affinity.
-    pub fn of(pod: &Pod) -> Option<Arc<Self>> {
-        let affinity = pod.spec.affinity.as_deref()?;
+    pub fn of(affinity: &Affinity, pod: &Metadata) -> Option<Arc<Self>> {
         let (attracted, repelled) = (affinity.pod_affinity.as_ref(), affinity.pod_anti_affinity.as_ref());
         if attracted.is_none() && repelled.is_none() {
             return None;
@@ -92,9 +91,9 @@ impl Terms {
             weighted(repelled.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()), -1),
         ];
         // Equal terms have equal JSON, and different terms different JSON.
-        let text = serde_json::to_string(&(attracted, repelled)).unwrap_or_else(|_| pod.metadata.uid.clone());
+        let text = serde_json::to_string(&(attracted, repelled)).unwrap_or_else(|_| pod.uid.clone());
         Some(Arc::new(Self {
-            id: format!("{} {text}", pod.metadata.namespace).into(),
+            id: format!("{} {text}", pod.namespace).into(),
             required: compile(attracted.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref())),
             required_anti: compile(
                 repelled.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref()),

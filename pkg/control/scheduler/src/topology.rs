@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::cluster::{Cluster, NodeIndex};
+/// A node's number; an index into [`Cluster::slots`](crate::cluster::Cluster::slots).
+pub type NodeIndex = usize;
 
 /// The domains of one topology key, numbered.
 #[derive(Debug, Default)]
@@ -13,11 +14,11 @@ pub struct Topology {
 }
 
 impl Topology {
-    pub fn of(key: &str, cluster: &Cluster) -> Self {
+    /// `values` are those of the topology key, for the nodes that have it.
+    pub fn new<'a>(slots: usize, values: impl Iterator<Item = (NodeIndex, &'a str)>) -> Self {
         let mut numbers: HashMap<&str, usize> = HashMap::new();
-        let mut domain_of = vec![None; cluster.slots()];
-        for (index, info) in cluster.nodes() {
-            let Some(value) = info.label(key) else { continue };
+        let mut domain_of = vec![None; slots];
+        for (index, value) in values {
             let next = numbers.len();
             domain_of[index] = Some(*numbers.entry(value).or_insert(next));
         }

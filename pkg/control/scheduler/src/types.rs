@@ -1,53 +1,24 @@
 //! The fields of pods and nodes that the scheduler reads, and no others: there may be 100,000 pods.
 
-use std::collections::BTreeMap;
+mod requests;
+mod shared;
+
 use std::sync::{Arc, OnceLock};
 
 use apimachinery::node_selector::NodeSelector;
 use client::ObjectKey;
 use compact_str::CompactString;
 use k8s_openapi::api::core::v1::{Affinity, Taint, Toleration, TopologySpreadConstraint};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer};
 use volume_binding::ephemeral_claim;
 
-use crate::resources::Resources;
-use crate::shared;
+pub use crate::metadata::{Labels, Metadata};
+use crate::resources::{ResourceList, Resources};
 use crate::terms::Terms;
-
-pub type Labels = BTreeMap<String, String>;
-/// Resource name → amount, as in API objects.
-pub type ResourceList = BTreeMap<String, Quantity>;
 
 /// The default of `spec.schedulerName`.
 pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Metadata {
-    pub name: String,
-    pub namespace: String,
-    pub uid: String,
-    pub resource_version: String,
-    pub generation: i64,
-    /// Shared by pods with equal labels.
-    pub labels: Arc<Labels>,
-    #[serde(deserialize_with = "is_present")]
-    pub deletion_timestamp: bool,
-    pub owner_references: Vec<OwnerReference>,
-}
-
-/// Whether a field is present; its value is ignored.
-fn is_present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
-    Ok(Option::<IgnoredAny>::deserialize(deserializer)?.is_some())
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct OwnerReference {
-    controller: bool,
-}
 
 /// A pod's own fields, and the spec that it shares with equal pods.
 #[derive(Debug, Default, Deserialize)]
@@ -229,8 +200,9 @@ impl Pod {
     /// The pod's inter-pod affinity, if it has any.
     pub fn terms(&self) -> Option<&Arc<Terms>> {
         let namespace = &self.metadata.namespace;
-        let (known, shared) = self.spec.terms.0.get_or_init(|| (namespace.clone(), Terms::of(self)));
-        if known == namespace { shared.as_ref() } else { self.terms.get_or_init(|| Terms::of(self)).as_ref() }
+        let compile = || Terms::of(self.spec.affinity.as_deref()?, &self.metadata);
+        let (known, shared) = self.spec.terms.0.get_or_init(|| (namespace.clone(), compile()));
+        if known == namespace { shared.as_ref() } else { self.terms.get_or_init(compile).as_ref() }
     }
 
     /// The PodGroup with which the pod is scheduled.

@@ -43,7 +43,7 @@ async fn sync(context: &Context, reserved: &Sans, request: &CertificateSigningRe
     let decision = match signer {
         SignerName::KubeApiserverClientKubelet => client_certificate(context, request, &subject).await?,
         SignerName::KubeletServing => match serving::decide(context, reserved, request, &subject).await {
-            Verdict::Decided(decision) => Some(decision),
+            Verdict::Approve(message) => Some(Decision::Approve(message)),
             Verdict::Left => None,
             Verdict::Later(delay) => return Ok(Some(delay)),
         },
@@ -68,7 +68,7 @@ async fn sync(context: &Context, reserved: &Sans, request: &CertificateSigningRe
     Ok(None)
 }
 
-pub(super) enum Decision {
+enum Decision {
     Approve(&'static str),
     Deny { reason: &'static str, message: String },
 }

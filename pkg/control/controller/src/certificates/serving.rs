@@ -15,7 +15,6 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pki::{CsrSubject, Sans};
 
-use super::approve::Decision;
 use crate::skeleton::Context;
 
 const APPROVED: &str = "Auto approving kubelet serving certificate for the node's own name and addresses.";
@@ -25,7 +24,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The result of examining a request.
 pub(super) enum Verdict {
-    Decided(Decision),
+    Approve(&'static str),
     /// Not ours to decide.
     Left,
     /// The Node has not reported its addresses yet.
@@ -49,7 +48,7 @@ pub(super) async fn decide(
     let mut taken = names(reserved);
     taken.extend(server_addresses(&servers.store().get("default", "kubernetes")));
     match judge(name, &subject.sans, &nodes.store().list(), &taken) {
-        Judgement::Own => Verdict::Decided(Decision::Approve(APPROVED)),
+        Judgement::Own => Verdict::Approve(APPROVED),
         Judgement::Unknown if is_young(request, context.now()) => Verdict::Later(LOOK_AGAIN),
         Judgement::Unknown | Judgement::Foreign => Verdict::Left,
     }

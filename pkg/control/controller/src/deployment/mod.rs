@@ -5,6 +5,7 @@ mod plan;
 mod revision;
 mod rollout;
 mod status;
+mod strategy;
 
 use std::sync::Arc;
 
@@ -106,7 +107,7 @@ impl Controller {
         let owner = change.latest().filter(|_| gone).and_then(|pod| pod.controller());
         for set in owner.map(|owner| self.sets_by_uid.get(&owner.uid)).unwrap_or_default() {
             let Some(owner) = owner::controller_of(&set.metadata) else { continue };
-            for deployment in self.by_uid.get(&owner.uid).iter().filter(|d| !plan::is_rolling(d)) {
+            for deployment in self.by_uid.get(&owner.uid).iter().filter(|d| !strategy::is_rolling(d)) {
                 self.queue.add(ObjectKey::of(&**deployment));
             }
         }

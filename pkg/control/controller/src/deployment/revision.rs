@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::plan;
+use super::strategy;
 
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
@@ -81,8 +81,8 @@ fn remember(annotations: &mut BTreeMap<String, String>, old: &str) {
 }
 
 fn replica_annotations(deployment: &Deployment) -> (String, String) {
-    let desired = plan::replicas(deployment);
-    (desired.to_string(), (desired + plan::fenceposts(deployment).0).to_string())
+    let desired = strategy::replicas(deployment);
+    (desired.to_string(), (desired + strategy::fenceposts(deployment).0).to_string())
 }
 
 /// Records the deployment size that the set was sized for; returns true if that changed.

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
 use kube::api::PostParams;
 
-use super::{Sync, plan, revision, status};
+use super::{Sync, plan, revision, status, strategy};
 use crate::owner;
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists, is_terminating, message};
 use crate::template;
@@ -56,12 +56,12 @@ impl Sync<'_> {
         if self.was_scaled() {
             return self.scale().await;
         }
-        if plan::is_rolling(&self.deployment) { self.roll_gradually().await } else { self.recreate().await }
+        if strategy::is_rolling(&self.deployment) { self.roll_gradually().await } else { self.recreate().await }
     }
 
     /// The active ReplicaSets were sized for another size of the deployment.
     fn was_scaled(&self) -> bool {
-        let wanted = plan::replicas(&self.deployment);
+        let wanted = strategy::replicas(&self.deployment);
         let active = self.old.iter().chain(&self.new).filter(|set| plan::size(set) > 0);
         let mut noted = active.filter_map(|set| revision::annotation_i32(&set.metadata, revision::DESIRED));
         noted.any(|desired| desired != wanted)
@@ -88,7 +88,7 @@ impl Sync<'_> {
             return self.create_new().await;
         }
         let Some(new) = &self.new else { return Ok(()) };
-        let (current, wanted) = (plan::size(new), plan::replicas(&self.deployment));
+        let (current, wanted) = (plan::size(new), strategy::replicas(&self.deployment));
         let size = match current.cmp(&wanted) {
             std::cmp::Ordering::Greater => wanted,
             std::cmp::Ordering::Equal => current,
@@ -121,7 +121,7 @@ impl Sync<'_> {
         if self.new.is_none() {
             return self.create_new().await;
         }
-        self.resize(self.old.len(), plan::replicas(&self.deployment)).await?;
+        self.resize(self.old.len(), strategy::replicas(&self.deployment)).await?;
         self.clean_up_when_complete().await
     }
 

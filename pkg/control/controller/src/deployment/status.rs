@@ -6,7 +6,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::plan;
+use super::{plan, strategy};
+use crate::status::nonzero;
 
 pub(super) const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "Available";
@@ -82,10 +83,6 @@ fn sum<'a>(sets: impl Iterator<Item = &'a ReplicaSet>, count: impl Fn(&ReplicaSe
     sets.map(count).sum()
 }
 
-fn nonzero(number: i32) -> Option<i32> {
-    (number != 0).then_some(number)
-}
-
 /// Replica counts and availability, from the status of the ReplicaSets. `before` is the status as of this point of the
 /// sync.
 pub(super) fn counted(
@@ -112,7 +109,7 @@ pub(super) fn counted(
         collision_count: before.collision_count,
         conditions: before.conditions.clone(),
     };
-    let enough = available >= plan::replicas(deployment) - plan::max_unavailable(deployment);
+    let enough = available >= strategy::replicas(deployment) - strategy::max_unavailable(deployment);
     let (value, reason, message) = match enough {
         true => ("True", "MinimumReplicasAvailable", "Deployment has minimum availability."),
         false => ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability."),
@@ -123,7 +120,7 @@ pub(super) fn counted(
 
 /// Every replica has the new template and is available, and there are no old ones.
 pub(super) fn is_complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
-    let wanted = nonzero(plan::replicas(deployment));
+    let wanted = nonzero(strategy::replicas(deployment));
     status.updated_replicas == wanted
         && status.replicas == wanted
         && status.available_replicas == wanted

@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::pod::SlimPod;
 use crate::scaled::scaled;
+use crate::status::count;
 
 const CONDITION: &str = "DisruptionAllowed";
 /// A granted eviction counts against the budget until the pod is being deleted, or for at most this long.
@@ -21,10 +22,6 @@ pub(super) fn counts_workloads(budget: &PodDisruptionBudget) -> bool {
     spec.is_some_and(|spec| {
         spec.max_unavailable.is_some() || matches!(spec.min_available, Some(IntOrString::String(_)))
     })
-}
-
-fn count(number: usize) -> i32 {
-    i32::try_from(number).unwrap_or(i32::MAX)
 }
 
 /// `total` is the size of the workloads, for budgets that depend on it. A pod that `may_be_dead` is not healthy, or a drain

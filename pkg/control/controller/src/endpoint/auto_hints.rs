@@ -8,9 +8,9 @@ use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForZone};
 
-use super::slices::zone;
 use crate::node::is_ready;
 
+const ZONE: &str = "topology.kubernetes.io/zone";
 /// The older name comes first, because it wins.
 const ANNOTATIONS: [&str; 2] = ["service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode"];
 const SERVER_ROLES: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
@@ -85,6 +85,10 @@ fn least_shares(zones: &Zones, endpoints: usize) -> Option<BTreeMap<&str, usize>
     let least = |cpu: i64| (u128::from(cpu.unsigned_abs()) * endpoints as u128 * 5).div_ceil(total * 6).max(1) as usize;
     let shares: BTreeMap<&str, usize> = zones.iter().map(|(zone, cpu)| (zone.as_str(), least(*cpu))).collect();
     (shares.values().sum::<usize>() <= endpoints).then_some(shares)
+}
+
+pub(super) fn zone(node: &Node) -> Option<&String> {
+    node.metadata.labels.as_ref()?.get(ZONE)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::auto_hints;
+use super::auto_hints::{self, zone};
 use super::hints::hints;
 use super::slice_plan::{self, OfPod, Wanted};
 use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, enqueue_services, families, is_headless, selector};
@@ -19,7 +19,6 @@ use crate::template;
 const NAME: &str = "endpoint_slice";
 const WORKERS: usize = 5;
 const MANAGER: &str = "endpointslice-controller.k8s.io";
-const ZONE: &str = "topology.kubernetes.io/zone";
 
 struct Controller {
     queue: WorkQueue<ObjectKey>,
@@ -101,10 +100,6 @@ pub async fn run(context: Context) -> Result<(), Error> {
         async move { c.sync(key).await }
     });
     tasks.run(&context).await
-}
-
-pub(super) fn zone(node: &Node) -> Option<&String> {
-    node.metadata.labels.as_ref()?.get(ZONE)
 }
 
 impl Controller {

@@ -3,6 +3,7 @@
 mod index;
 mod plan;
 mod policy;
+mod state;
 mod track;
 
 use std::collections::HashMap;
@@ -16,8 +17,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use self::plan::{Backoff, FINALIZER, INDEX, New, Plan};
-use self::track::{IGNORED_FAILURES, INDEX_FAILURES};
+use self::state::{Backoff, FINALIZER, IGNORED_FAILURES, INDEX, INDEX_FAILURES, New, Plan, is_finished, is_tracked};
 use crate::expectations::Expectations;
 use crate::owner;
 use crate::pod::SlimPod;
@@ -106,7 +106,7 @@ impl Controller {
         }
         for owner in owner::concerned(change, "Job") {
             let jobs = self.by_uid.get(&owner.uid);
-            if jobs.is_empty() && change.new.as_ref().is_some_and(|pod| plan::is_tracked(pod)) {
+            if jobs.is_empty() && change.new.as_ref().is_some_and(|pod| is_tracked(pod)) {
                 self.orphans.add(change.key.clone());
             }
             for job in jobs {
@@ -116,7 +116,7 @@ impl Controller {
         if let Some(pod) = &change.new
             && pod.controller().is_none()
         {
-            if plan::is_tracked(pod) {
+            if is_tracked(pod) {
                 self.orphans.add(change.key.clone());
             }
             for job in self.jobs.list_namespace(&pod.namespace) {
@@ -128,7 +128,7 @@ impl Controller {
     }
 
     async fn release_orphan(&self, key: ObjectKey) -> SyncResult {
-        let Some(pod) = self.pods.get_key(&key).filter(|pod| plan::is_tracked(pod)) else { return Ok(None) };
+        let Some(pod) = self.pods.get_key(&key).filter(|pod| is_tracked(pod)) else { return Ok(None) };
         let owned = pod.controller().is_some_and(|owner| !self.by_uid.get(&owner.uid).is_empty());
         if !owned {
             self.remove_finalizer(&pod).await?;
@@ -149,9 +149,9 @@ impl Controller {
         }
         let settled = self.expectations.satisfied(&key);
         let pods = self.claim(&job).await?;
-        if plan::is_finished(&job) {
+        if is_finished(&job) {
             self.backoffs.lock().remove(&key);
-            let tracked = pods.iter().filter(|pod| plan::is_tracked(pod));
+            let tracked = pods.iter().filter(|pod| is_tracked(pod));
             each(tracked.map(|pod| self.remove_finalizer(pod)).collect()).await?;
             return Ok(None);
         }
@@ -172,8 +172,7 @@ impl Controller {
         let selector = selector(job)?;
         let candidates = self.pods_by_owner.get(uid).into_iter().chain(self.free_pods.get(namespace));
         // A pod that no longer matches the selector loses our finalizer as well.
-        let leaving =
-            self.pods_by_owner.get(uid).into_iter().filter(|pod| !pod.matches(&selector) && plan::is_tracked(pod));
+        let leaving = self.pods_by_owner.get(uid).into_iter().filter(|pod| !pod.matches(&selector) && is_tracked(pod));
         for pod in leaving.filter(|_| job.metadata.deletion_timestamp.is_none()) {
             self.remove_finalizer(&pod).await?;
         }
@@ -229,7 +228,7 @@ impl Controller {
 
     /// Deletes a pod without counting it as a failure.
     async fn retire(&self, key: &ObjectKey, job: &Job, pod: &SlimPod) -> Result<(), Error> {
-        if plan::is_tracked(pod) {
+        if is_tracked(pod) {
             self.remove_finalizer(pod).await?;
         }
         self.delete(key, job, pod).await

@@ -8,69 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use component_base::backoff::exponential_delay;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::index::Indexes;
-use super::track::{Counted, Failures, View, track};
+use super::state::{Backoff, New, Plan, condition, index_of, is_tracked, is_true};
+use super::track::{Counted, View, track};
 use crate::pod::SlimPod;
-
-/// Holds a finished pod until it is counted.
-pub(super) const FINALIZER: &str = "batch.kubernetes.io/job-tracking";
-pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
-/// Delay before a failed pod is replaced, doubled with each consecutive failure.
-const BACKOFF_MIN: Duration = Duration::from_secs(10);
-const BACKOFF_MAX: Duration = Duration::from_secs(600);
-
-/// Failures since the last success, and the time of the latest one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Backoff {
-    pub failures: u32,
-    pub last: Option<Timestamp>,
-}
-
-impl Backoff {
-    /// Time until a pod may be replaced.
-    pub(super) fn left(&self, now: Timestamp) -> Duration {
-        let Some(last) = self.last.filter(|_| self.failures > 0) else { return Duration::ZERO };
-        let wait = exponential_delay(BACKOFF_MIN, BACKOFF_MAX, self.failures - 1);
-        let passed = Duration::try_from(now.duration_since(last)).unwrap_or_default();
-        wait.saturating_sub(passed)
-    }
-}
-
-/// A pod to create.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum New {
-    Plain,
-    /// For this index, whose pods failed this often.
-    Index(i32, Failures),
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Plan {
-    pub status: JobStatus,
-    pub create: Vec<New>,
-    /// Excess pods, which do not count as failures.
-    pub retire: Vec<Arc<SlimPod>>,
-    /// Pods of a job that is ending; their results are counted.
-    pub stop: Vec<Arc<SlimPod>>,
-    /// Pods whose finalizer is removed once the status is written.
-    pub release: Vec<Arc<SlimPod>>,
-    pub backoff: Backoff,
-    /// When to sync again.
-    pub again: Option<Duration>,
-    /// Events about changes: whether it is a warning, reason and message.
-    pub events: Vec<(bool, String, String)>,
-}
-
-impl Plan {
-    fn look_again(&mut self, wait: Duration) {
-        self.again = Some(self.again.map_or(wait, |again| again.min(wait)));
-    }
-}
+use crate::status::{count, nonzero};
 
 /// How a job ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,32 +24,6 @@ struct End {
     success: bool,
     reason: String,
     message: String,
-}
-
-pub(super) fn condition<'a>(status: &'a JobStatus, kind: &str) -> Option<&'a JobCondition> {
-    status.conditions.iter().flatten().find(|condition| condition.type_ == kind)
-}
-
-fn is_true(status: &JobStatus, kind: &str) -> bool {
-    condition(status, kind).is_some_and(|condition| condition.status == "True")
-}
-
-/// Whether the job's result is already decided.
-pub(super) fn is_ending(status: &JobStatus) -> bool {
-    is_true(status, "FailureTarget") || is_true(status, "SuccessCriteriaMet")
-}
-
-/// Whether the job is complete or failed, so that nothing more happens.
-pub(super) fn is_finished(job: &Job) -> bool {
-    job.status.as_ref().is_some_and(|status| is_true(status, "Complete") || is_true(status, "Failed"))
-}
-
-pub(super) fn is_tracked(pod: &SlimPod) -> bool {
-    pod.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
-}
-
-pub(super) fn index_of(pod: &SlimPod) -> Option<i32> {
-    pod.annotation(INDEX)?.parse().ok()
 }
 
 fn set_condition(status: &mut JobStatus, kind: &str, value: &str, reason: &str, message: &str, now: Timestamp) {
@@ -124,14 +44,6 @@ fn set_condition(status: &mut JobStatus, kind: &str, value: &str, reason: &str, 
         last_probe_time: Some(Time(now)),
         last_transition_time: Some(Time(now)),
     });
-}
-
-pub(super) fn count(number: usize) -> i32 {
-    i32::try_from(number).unwrap_or(i32::MAX)
-}
-
-pub(super) fn nonzero(number: i32) -> Option<i32> {
-    (number != 0).then_some(number)
 }
 
 /// The plan for a job that is not finished.

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::job::track::INDEX_FAILURES;
+use crate::job::state::{FINALIZER, Failures, INDEX, INDEX_FAILURES};
 
 fn job(spec: Value, status: Value) -> Job {
     let mut full = json!({ "template": { "spec": { "restartPolicy": "Never", "containers": [] } }, "parallelism": 2, "completions": 3 });

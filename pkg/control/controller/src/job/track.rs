@@ -8,36 +8,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{JobSpec, UncountedTerminatedPods};
 
 use super::index::Indexes;
-use super::plan::{Backoff, Plan, count, index_of, is_ending, is_tracked, nonzero};
 use super::policy::{self, Action};
+use super::state::{Backoff, Failures, Plan, index_of, is_ending, is_tracked};
 use crate::pod::SlimPod;
-
-/// Set by this controller on pods of jobs with a backoff limit per index.
-pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
-/// The same for failures that the job's policy ignores.
-pub(super) const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
+use crate::status::{count, nonzero};
 
 /// Maximum number of finished pods named in a status.
 const UNCOUNTED_MAX: usize = 500;
-
-/// Previous failures of an index.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Failures {
-    pub counted: u32,
-    pub ignored: u32,
-}
-
-impl Failures {
-    /// The failures before this pod.
-    fn before(pod: &SlimPod) -> Self {
-        let number = |key: &str| pod.annotation(key).and_then(|text| text.parse().ok()).unwrap_or(0);
-        Self { counted: number(INDEX_FAILURES), ignored: number(IGNORED_FAILURES) }
-    }
-
-    fn total(self) -> u32 {
-        self.counted.saturating_add(self.ignored)
-    }
-}
 
 /// The job and its pods as seen by this sync.
 pub(super) struct View<'a> {

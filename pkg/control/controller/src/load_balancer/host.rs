@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::CONTROL_PLANE;
 use k8s_openapi::api::core::v1::Node;
 
-use super::service::Service;
 use crate::node;
 
 /// If a node has this label with the value `true`, nodes without it serve no load balancers.
@@ -82,8 +82,8 @@ impl Host {
     }
 
     /// Whether the node's labels allow it to serve this Service.
-    pub fn may_serve(&self, service: &Service) -> bool {
-        let pool = service.metadata.labels.get(POOL);
+    pub fn may_serve(&self, service: &DetailedMeta) -> bool {
+        let pool = service.labels.get(POOL);
         !self.labels.contains_key(EXCLUDED) && (pool.is_none() || pool == self.labels.get(POOL))
     }
 }

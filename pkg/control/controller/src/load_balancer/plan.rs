@@ -59,7 +59,8 @@ pub fn plan(
     settings: &LoadBalancerSettings,
     places: impl Fn(&Service) -> BTreeSet<String>,
 ) -> Plan {
-    let mut pool = Pool::new(&settings.pool, hosts, &services);
+    let foreign = services.iter().filter(|service| service.is_foreign()).map(|service| service.claim());
+    let mut pool = Pool::new(&settings.pool, hosts, foreign);
     services.retain(|service| service.matters() && !service.is_foreign());
     services.sort_by(|a, b| a.status.age(&a.metadata).cmp(&b.status.age(&b.metadata)));
     services.iter().filter(|service| is_pooled(service, settings)).for_each(|service| pool.keep(&service.claim()));
@@ -128,7 +129,7 @@ impl<'a> Ports<'a> {
     /// A node is taken even if it is not ready or has no endpoint, so that the Service keeps its ports during a restart.
     fn take(&mut self, service: &Arc<Service>, hosts: &[&'a Host]) -> (Vec<&'a Host>, Option<String>) {
         let (mut free, mut obstacle) = (Vec::new(), None);
-        for host in hosts.iter().filter(|host| host.may_serve(service)) {
+        for host in hosts.iter().filter(|host| host.may_serve(&service.metadata)) {
             match service.ports().find_map(|port| self.obstacle(host, &port)) {
                 Some(found) => obstacle = obstacle.or(Some(found)),
                 None => free.push(*host),

@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use families::{Family, HasFamily as _};
 
 use super::host::{Host, HostPort};
-use super::service::Service;
 
 /// A range of addresses of one family.
 pub type AddressRange = RangeInclusive<IpAddr>;
@@ -59,7 +57,8 @@ pub struct Pool<'a> {
 }
 
 impl<'a> Pool<'a> {
-    pub fn new(ranges: &'a [AddressRange], hosts: &[Host], services: &[Arc<Service>]) -> Self {
+    /// `foreign` are the claims of the Services that other controllers serve.
+    pub fn new(ranges: &'a [AddressRange], hosts: &[Host], foreign: impl Iterator<Item = Claim>) -> Self {
         let mut pool = Self { ranges, owners: HashMap::new() };
         if ranges.is_empty() {
             return pool;
@@ -69,7 +68,7 @@ impl<'a> Pool<'a> {
             let owner = || vec![Owner { name: format!("node {}", host.name), sharing: None }];
             pool.owners.extend(addresses.map(|address| (*address, owner())));
         }
-        for claim in services.iter().filter(|service| service.is_foreign()).map(|service| service.claim()) {
+        for claim in foreign {
             let owner = || vec![Owner { sharing: None, ..claim.as_owner() }];
             pool.owners.extend(claim.has.iter().map(|address| (*address, owner())));
         }

@@ -1,6 +1,9 @@
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 
 use super::*;
+use crate::load_balancer::service::Service;
 
 /// A Service of type LoadBalancer with these addresses and fields of its spec.
 fn service(name: &str, has: &[&str], spec: &Value) -> Value {
@@ -28,7 +31,8 @@ fn taken(ranges: &[AddressRange], services: Vec<Value>) -> Vec<String> {
         "metadata": { "name": "n1" },
         "status": { "addresses": [{ "type": "InternalIP", "address": "192.0.2.1" }] },
     });
-    let mut pool = Pool::new(ranges, &[Host::new(&serde_json::from_value(node).unwrap())], &services);
+    let foreign = services.iter().filter(|service| service.is_foreign()).map(|service| service.claim());
+    let mut pool = Pool::new(ranges, &[Host::new(&serde_json::from_value(node).unwrap())], foreign);
     let own = || services.iter().filter(|service| !service.is_foreign());
     own().for_each(|service| pool.keep(&service.claim()));
     own()

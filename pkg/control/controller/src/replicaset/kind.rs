@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::skeleton::Error;
+use crate::status::nonzero;
 use crate::template;
 
 /// The status of either kind.
@@ -185,10 +186,6 @@ impl ReplicaKind for ReplicationController {
             conditions: nonempty(status.conditions.iter().map(condition).collect()),
         });
     }
-}
-
-fn nonzero(number: i32) -> Option<i32> {
-    (number != 0).then_some(number)
 }
 
 fn nonempty<T>(list: Vec<T>) -> Option<Vec<T>> {

@@ -4,6 +4,8 @@
 //! Upstream syncs every claim again every 15 s. Here a claim is synced when something changes that may help it, so
 //! every such change must enqueue it: see the functions that handle changes.
 
+mod recycle;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use tokio::time::Instant;
 use volume_binding::{Claim, Volume, VolumePhase};
 
 use super::view::View;
-use super::{Note, plan, pods_by_claim, reclaim, recycle};
+use super::{Note, plan, pods_by_claim, reclaim};
 use crate::pod::SlimPod;
 use crate::skeleton::{Context, Error, SyncResult, Tasks, is_not_found};
 

@@ -12,7 +12,6 @@ pub mod local;
 mod migration;
 mod plan;
 mod reclaim;
-mod recycle;
 mod view;
 mod write;
 

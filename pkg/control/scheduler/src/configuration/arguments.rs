@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use apimachinery::field::{Error, Path};
+use apimachinery::field::Error;
 use apimachinery::validation::is_qualified_name;
 use k8s_openapi::api::core::v1::{NodeAffinity, TopologySpreadConstraint};
 
-use super::fields::Fields;
+use super::fields::{Fields, label_name};
 use super::plugins::{PLUGINS, unknown};
 use super::{API_VERSION, affinity};
 
@@ -306,12 +306,6 @@ fn read_constraint(fields: &mut Fields<'_>) -> TopologySpreadConstraint {
         when_unsatisfiable: action.to_owned(),
         ..TopologySpreadConstraint::default()
     }
-}
-
-/// Reports a name that cannot be a label's.
-pub fn label_name(fields: &Fields<'_>, path: &Path, name: &str) {
-    let faults = if name.is_empty() { Vec::new() } else { is_qualified_name(name) };
-    faults.into_iter().for_each(|fault| fields.fault(Error::invalid(path, name, fault)));
 }
 
 impl InterPod {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use apimachinery::decode::go_kind;
 use apimachinery::duration::parse_go_duration;
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::validation::is_qualified_name;
 use serde_json::{Map, Value};
 
 /// The faults found so far.
@@ -169,4 +170,10 @@ impl<'a> Fields<'a> {
         }
         Some(text)
     }
+}
+
+/// Reports a name that cannot be a label's.
+pub fn label_name(fields: &Fields<'_>, path: &Path, name: &str) {
+    let faults = if name.is_empty() { Vec::new() } else { is_qualified_name(name) };
+    faults.into_iter().for_each(|fault| fields.fault(Error::invalid(path, name, fault)));
 }

@@ -34,8 +34,8 @@ impl Plugin for InterPodAffinity {
                 let namespaces = cluster.namespaces();
                 let repelled = own.into_iter().flat_map(|terms| &terms.required_anti);
                 let mut theirs = other.terms().into_iter().flat_map(|terms| &terms.required_anti);
-                required().chain(repelled).any(|term| term.matches(other, namespaces))
-                    || theirs.any(|term| term.matches(pod, namespaces))
+                required().chain(repelled).any(|term| term.matches(&other.metadata, namespaces))
+                    || theirs.any(|term| term.matches(&pod.metadata, namespaces))
             }
         }
     }
@@ -49,7 +49,7 @@ impl Plugin for InterPodAffinity {
             return Ok(None);
         }
         let namespaces = cluster.namespaces().clone();
-        let satisfies_itself = affinity.iter().all(|term| term.matches(pod, &namespaces));
+        let satisfies_itself = affinity.iter().all(|term| term.matches(&pod.metadata, &namespaces));
         // A pod satisfies affinity only if all terms match it.
         let together: Vec<Selection> = affinity.iter().map(|term| term.pods.clone()).collect();
         Ok(Some(Box::new(AffinityFilter {
@@ -75,7 +75,7 @@ impl Plugin for InterPodAffinity {
 fn existing_anti_affinity(pod: &Pod, cluster: &mut Cluster) -> HashMap<String, Sums> {
     let namespaces = cluster.namespaces().clone();
     let groups = cluster.groups().flat_map(|group| {
-        let terms = group.terms.required_anti.iter().filter(|term| term.matches(pod, &namespaces));
+        let terms = group.terms.required_anti.iter().filter(|term| term.matches(&pod.metadata, &namespaces));
         terms.map(|term| (term.key.clone(), group.by_node.clone()))
     });
     let groups: Vec<(String, Vec<u32>)> = groups.collect();
@@ -149,16 +149,16 @@ impl Filter for AffinityFilter {
     fn suppose(&mut self, pod: &Pod, index: NodeIndex, _: &NodeInfo, sign: i64) {
         let own = self.pod.terms();
         let (affinity, anti) = own.map_or((&[][..], &[][..]), |terms| (&terms.required, &terms.required_anti));
-        if affinity.iter().all(|term| term.matches(pod, &self.namespaces)) {
+        if affinity.iter().all(|term| term.matches(&pod.metadata, &self.namespaces)) {
             self.affinity.iter_mut().for_each(|sums| sums.add(index, sign));
         }
         for (term, sums) in anti.iter().zip(&mut self.anti) {
-            if term.matches(pod, &self.namespaces) {
+            if term.matches(&pod.metadata, &self.namespaces) {
                 sums.add(index, sign);
             }
         }
         let theirs = pod.terms().map_or(&[][..], |terms| &terms.required_anti);
-        for term in theirs.iter().filter(|term| term.matches(&self.pod, &self.namespaces)) {
+        for term in theirs.iter().filter(|term| term.matches(&self.pod.metadata, &self.namespaces)) {
             if let Some(sums) = self.existing.get_mut(&term.key) {
                 sums.add(index, sign);
             }

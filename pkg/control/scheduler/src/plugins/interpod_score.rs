@@ -29,7 +29,7 @@ pub fn compile(pod: &Arc<Pod>, cluster: &mut Cluster, arguments: &InterPod) -> O
         let preferred = group.terms.preferred.iter().map(|(term, weight)| (term, *weight));
         let hard = group.terms.required.iter().map(|term| (term, arguments.hard_weight));
         for (term, weight) in
-            preferred.chain(hard).filter(|(term, weight)| *weight != 0 && term.matches(pod, &namespaces))
+            preferred.chain(hard).filter(|(term, weight)| *weight != 0 && term.matches(&pod.metadata, &namespaces))
         {
             theirs.push((term.key.clone(), weight, group.by_node.clone()));
         }

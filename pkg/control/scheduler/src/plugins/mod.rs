@@ -9,7 +9,7 @@ mod interpod;
 mod interpod_score;
 mod node;
 mod spread;
-mod spread_defaults;
+mod spread_constraints;
 mod spread_score;
 mod volumes;
 

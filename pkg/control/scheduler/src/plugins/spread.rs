@@ -3,12 +3,9 @@
 
 use std::sync::Arc;
 
-use apimachinery::labels::LabelSelector;
-use component_helpers::scheduling::tolerates;
-use k8s_openapi::api::core::v1::TopologySpreadConstraint;
-
 use super::node::RequiredAffinity;
-use super::{spread_defaults, spread_score};
+use super::spread_constraints::{Constraint, constraints};
+use super::spread_score;
 use crate::cluster::{Cluster, NodeIndex, NodeInfo};
 use crate::configuration::arguments;
 use crate::events::{Event, Events, Subject};
@@ -16,7 +13,7 @@ use crate::framework::{Filter, Plugin, Reason, Rejection, Score};
 use crate::selector;
 use crate::terms::Selection;
 use crate::topology::Topology;
-use crate::types::{Labels, Pod};
+use crate::types::Pod;
 
 const MISSING: &str = "node(s) didn't match pod topology spread constraints (missing required label)";
 const VIOLATED: &str = "node(s) didn't match pod topology spread constraints";
@@ -56,73 +53,6 @@ impl Plugin for TopologySpread {
 
     fn weight(&self) -> i64 {
         2
-    }
-}
-
-/// A compiled constraint of a pod.
-#[derive(Clone)]
-pub struct Constraint {
-    pub key: String,
-    pub max_skew: i64,
-    min_domains: usize,
-    pub selector: LabelSelector,
-    honor_affinity: bool,
-    honor_taints: bool,
-}
-
-/// The pod's constraints of one kind (`DoNotSchedule`, `ScheduleAnyway`), or the defaults if it has none of any kind.
-pub fn constraints(pod: &Pod, kind: &str, defaults: &arguments::Spread) -> Vec<Constraint> {
-    let own = &pod.spec.topology_spread_constraints;
-    if own.is_empty() {
-        return spread_defaults::constraints(pod, kind, defaults);
-    }
-    own.iter().filter(|c| c.when_unsatisfiable == kind).map(|c| Constraint::compile(c, &pod.metadata.labels)).collect()
-}
-
-impl Constraint {
-    pub fn compile(constraint: &TopologySpreadConstraint, labels: &Labels) -> Self {
-        let keys = constraint.match_label_keys.iter().flatten();
-        let own: Labels = keys.filter_map(|key| Some((key.clone(), labels.get(key)?.clone()))).collect();
-        let honors = |policy: &Option<String>, default: &str| policy.as_deref().unwrap_or(default) == "Honor";
-        Self {
-            key: constraint.topology_key.clone(),
-            max_skew: constraint.max_skew.into(),
-            min_domains: constraint.min_domains.map_or(1, |n| usize::try_from(n).unwrap_or(1)),
-            selector: selector::compile_with(constraint.label_selector.as_ref(), &own),
-            honor_affinity: honors(&constraint.node_affinity_policy, "Honor"),
-            honor_taints: honors(&constraint.node_taints_policy, "Ignore"),
-        }
-    }
-
-    /// The constraint for the pods of another selector.
-    #[must_use]
-    pub fn counting(self, selector: LabelSelector) -> Self {
-        Self { selector, ..self }
-    }
-
-    /// A preferred constraint of the cluster's defaults.
-    pub fn preferred(key: &str, max_skew: i64, selector: LabelSelector) -> Self {
-        Self { key: key.into(), max_skew, min_domains: 1, selector, honor_affinity: true, honor_taints: false }
-    }
-
-    /// Whether a node counts when domains are compared.
-    pub fn includes(
-        &self,
-        pod: &Pod,
-        affinity: Option<&RequiredAffinity>,
-        index: NodeIndex,
-        cluster: &Cluster,
-    ) -> bool {
-        let affinity = affinity.filter(|_| self.honor_affinity);
-        if affinity.is_none() && !self.honor_taints {
-            return true;
-        }
-        let Some(info) = cluster.node(index) else { return false };
-        let taints = info.node.as_ref().map_or(&[][..], |node| &node.spec.taints);
-        let binding = |effect: &str| effect == "NoSchedule" || effect == "NoExecute";
-        let mut keeping_away = taints.iter().filter(|t| self.honor_taints && binding(&t.effect));
-        affinity.is_none_or(|affinity| affinity.matches(info))
-            && keeping_away.all(|t| pod.spec.tolerations.iter().any(|own| tolerates(own, t)))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::node::RequiredAffinity;
-use super::spread::constraints;
+use super::spread_constraints::constraints;
 use crate::cluster::{Cluster, NodeIndex, NodeInfo};
 use crate::configuration::arguments;
 use crate::framework::{SCORE_MAX, Score};

@@ -10,7 +10,7 @@ use kube::api::PostParams;
 use serde_json::json;
 use volume_binding::{Source, Volume, VolumePhase};
 
-use super::binder::Binder;
+use super::Binder;
 use crate::pod::SlimPod;
 use crate::skeleton::{SyncResult, delete_uid, ignore_not_found};
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use client::Shared;
 
-use crate::types::{Labels, PodSpec};
+use super::{Labels, PodSpec};
 
 static SPECS: LazyLock<Shared<PodSpec>> = LazyLock::new(Shared::default);
 static LABELS: LazyLock<Shared<Labels>> = LazyLock::new(Shared::default);
