@@ -274,7 +274,7 @@ impl Driver {
         let binding = async move {
             let permit = slot(permit, places).await;
             let outcome = match extenders.bind(&pod, &node).await {
-                Some(outcome) => outcome.inspect(|()| writer.scheduled(&pod, &node)),
+                Some(outcome) => outcome.inspect(|()| writer.scheduled(&pod, &node)).map_err(|error| error.to_string()),
                 None => writer.bind(&pod, &node).await.map_err(|error| error.to_string()),
             };
             metrics::BINDING.dec();

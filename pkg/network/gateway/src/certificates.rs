@@ -115,7 +115,7 @@ impl SecretCache {
         self.now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
     }
 
-    pub fn get(&mut self, key: &ObjectKey, secret: Option<&Secret>) -> Result<Arc<CertifiedKey>, String> {
+    pub fn get(&mut self, key: &ObjectKey, secret: Option<&Secret>) -> Result<Arc<CertifiedKey>, Unusable> {
         let previous = &mut self.previous;
         let entry = self.current.entry(key.clone()).or_insert_with_key(|key| {
             let version = secret.map(|secret| secret.metadata.resource_version.clone()).unwrap_or_default();
@@ -127,7 +127,7 @@ impl SecretCache {
                 }
             }
         });
-        entry.certificate.as_ref().map(|(certificate, _)| certificate.clone()).map_err(ToString::to_string)
+        entry.certificate.as_ref().map(|(certificate, _)| certificate.clone()).map_err(|unusable| *unusable)
     }
 
     /// Says why clients of `host` will not accept a Secret that this round has asked for.
@@ -155,8 +155,8 @@ impl SecretCache {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-enum Unusable {
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum Unusable {
     #[error("it does not exist, or has no tls.crt")]
     Missing,
     #[error("tls.crt is no certificate in PEM form")]

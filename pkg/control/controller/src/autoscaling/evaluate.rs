@@ -11,6 +11,7 @@ use k8s_openapi::api::autoscaling::v2::{
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use super::error::AutoscalerError;
 use super::replicas::{self, Proposal, Samples, Tolerance};
 use super::report::Report;
 use super::{Autoscaler, Target, metrics};
@@ -28,7 +29,7 @@ pub struct Evaluation<'a> {
 /// The replicas that one metric asks for, its name for messages, and its status.
 type Evaluated = (i32, String, MetricStatus);
 /// The reason for the condition, and the cause.
-type Failure = (&'static str, String);
+type Failure = (&'static str, AutoscalerError);
 
 fn milli(quantity: &Quantity) -> i64 {
     Amount::parse(&quantity.0).map_or(0, |amount| amount.milli_value())
@@ -60,13 +61,19 @@ fn tolerance(spec: &HorizontalPodAutoscalerSpec) -> Tolerance {
 }
 
 /// The requests of each pod, or of one container in each. A pod's own request stands for those of its containers.
-pub(super) fn requests(pods: &[Pod], resource: &str, container: Option<&str>) -> Result<HashMap<String, i64>, String> {
+pub(super) fn requests(
+    pods: &[Pod],
+    resource: &str,
+    container: Option<&str>,
+) -> Result<HashMap<String, i64>, AutoscalerError> {
     let of_container = |own: &Container, pod: &str| {
         let requests = own.resources.as_ref().and_then(|resources| resources.requests.as_ref());
         let request = requests.and_then(|requests| requests.get(resource));
-        request
-            .map(milli)
-            .ok_or_else(|| format!("missing request for {resource} in container {} of Pod {pod}", own.name))
+        request.map(milli).ok_or_else(|| AutoscalerError::MissingRequest {
+            resource: resource.to_owned(),
+            container: own.name.clone(),
+            pod: pod.to_owned(),
+        })
     };
     let of_pod = |pod: &Pod| {
         let name = pod.metadata.name.clone().unwrap_or_default();
@@ -80,7 +87,7 @@ pub(super) fn requests(pods: &[Pod], resource: &str, container: Option<&str>) ->
         let sidecars = sidecars.filter(|own| own.restart_policy.as_deref() == Some("Always"));
         let all = spec.into_iter().flat_map(|spec| &spec.containers).chain(sidecars);
         let chosen = all.filter(|own| container.is_none_or(|container| own.name == container));
-        let sum: Result<i64, String> = chosen.map(|own| of_container(own, &name)).sum();
+        let sum: Result<i64, AutoscalerError> = chosen.map(|own| of_container(own, &name)).sum();
         Ok((name, sum?))
     };
     pods.iter().map(of_pod).collect()
@@ -108,7 +115,7 @@ impl Evaluation<'_> {
         let shrinks = best.as_ref().is_none_or(|(replicas, _)| *replicas < self.target.replicas);
         if let Some((reason, why)) = failures.first().filter(|_| shrinks) {
             let (failed, all) = (failures.len(), metrics.len());
-            report.no_metric(reason, why);
+            report.no_metric(reason, &why.to_string());
             let why = format!("invalid metrics ({failed} invalid out of {all}), first error is: {why}");
             report.events.push((client::EventType::Warning, "FailedComputeMetricsReplicas", why));
             return None;
@@ -127,7 +134,7 @@ impl Evaluation<'_> {
             "Pods" => self.custom(metric, tolerance).await.map_err(|why| ("FailedGetPodsMetric", why)),
             "Object" => self.object(metric, tolerance).await.map_err(|why| ("FailedGetObjectMetric", why)),
             "External" => self.external(metric, tolerance).await.map_err(|why| ("FailedGetExternalMetric", why)),
-            other => Err(("InvalidMetricSourceType", format!("unknown metric source type {other:?}"))),
+            other => Err(("InvalidMetricSourceType", AutoscalerError::UnknownSource(other.to_owned()))),
         }
     }
 
@@ -137,7 +144,7 @@ impl Evaluation<'_> {
         target: &replicas::Target,
         is_cpu: bool,
         tolerance: Tolerance,
-    ) -> Result<Proposal, String> {
+    ) -> Result<Proposal, AutoscalerError> {
         replicas::by_pods(self.target.replicas, self.pods, samples, target, is_cpu, tolerance, Timestamp::now())
     }
 
@@ -148,23 +155,22 @@ impl Evaluation<'_> {
         container: Option<&str>,
         target: &MetricTarget,
         tolerance: Tolerance,
-    ) -> Result<Proposal, String> {
+    ) -> Result<Proposal, AutoscalerError> {
         let client = self.autoscaler.client();
         let samples = metrics::of_resource(client, self.namespace, &self.target.selector, resource, container).await?;
         let target = match (&target.average_value, target.average_utilization) {
             (Some(average), _) => replicas::Target::Average(milli(average)),
             (None, Some(percent)) => replicas::Target::Utilization(percent, requests(self.pods, resource, container)?),
             _ => {
-                let why = "invalid resource metric source: neither an average utilization target nor an average value target was set";
-                return Err(why.to_owned());
+                return Err(AutoscalerError::NoResourceTarget);
             }
         };
         self.by_pods(&samples, &target, resource == "cpu", tolerance)
     }
 
-    async fn resource(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, String> {
-        let source = metric.resource.as_ref().ok_or("the metric has no source")?;
-        let failed = |why| format!("failed to get {} utilization: {why}", source.name);
+    async fn resource(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+        let source = metric.resource.as_ref().ok_or(AutoscalerError::NoSource)?;
+        let failed = |cause| AutoscalerError::Utilization { resource: source.name.clone(), cause: Box::new(cause) };
         let proposal = self.usage(&source.name, None, &source.target, tolerance).await.map_err(failed)?;
         let of_request = if proposal.utilization.is_some() { " utilization (percentage of request)" } else { "" };
         let status = ResourceMetricStatus { name: source.name.clone(), current: current(&proposal) };
@@ -172,9 +178,9 @@ impl Evaluation<'_> {
         Ok((proposal.replicas, format!("{} resource{of_request}", source.name), status))
     }
 
-    async fn container(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, String> {
-        let source = metric.container_resource.as_ref().ok_or("the metric has no source")?;
-        let failed = |why| format!("failed to get {} utilization: {why}", source.name);
+    async fn container(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+        let source = metric.container_resource.as_ref().ok_or(AutoscalerError::NoSource)?;
+        let failed = |cause| AutoscalerError::Utilization { resource: source.name.clone(), cause: Box::new(cause) };
         let container = Some(source.container.as_str());
         let proposal = self.usage(&source.name, container, &source.target, tolerance).await.map_err(failed)?;
         let of_request = if proposal.utilization.is_some() { " utilization (percentage of request)" } else { "" };
@@ -191,8 +197,8 @@ impl Evaluation<'_> {
         Ok((proposal.replicas, format!("{} container resource{of_request}", source.name), status))
     }
 
-    async fn custom(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, String> {
-        let source = metric.pods.as_ref().ok_or("the metric has no source")?;
+    async fn custom(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+        let source = metric.pods.as_ref().ok_or(AutoscalerError::NoSource)?;
         let (name, selector) = (&source.metric.name, source.metric.selector.as_ref());
         let client = self.autoscaler.client();
         let samples = metrics::of_pods(client, self.namespace, &self.target.selector, name, selector).await?;
@@ -209,7 +215,7 @@ impl Evaluation<'_> {
         total: i64,
         target: &MetricTarget,
         tolerance: Tolerance,
-    ) -> Result<(i32, MetricValueStatus), String> {
+    ) -> Result<(i32, MetricValueStatus), AutoscalerError> {
         let running = self.target.scale["status"]["replicas"].as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or(0);
         match (&target.value, &target.average_value) {
             (_, Some(average)) => {
@@ -220,12 +226,12 @@ impl Evaluation<'_> {
                 let replicas = replicas::by_value(self.target.replicas, self.pods, total, milli(whole), tolerance);
                 Ok((replicas, value(total)))
             }
-            _ => Err("neither a value target nor an average value target was set".to_owned()),
+            _ => Err(AutoscalerError::NoValueTarget),
         }
     }
 
-    async fn object(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, String> {
-        let source = metric.object.as_ref().ok_or("the metric has no source")?;
+    async fn object(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+        let source = metric.object.as_ref().ok_or(AutoscalerError::NoSource)?;
         let (object, name, selector) = (&source.described_object, &source.metric.name, source.metric.selector.as_ref());
         let api_version = object.api_version.as_deref().unwrap_or_default();
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
@@ -239,8 +245,8 @@ impl Evaluation<'_> {
         Ok((replicas, format!("{} metric {name}", object.kind), status))
     }
 
-    async fn external(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, String> {
-        let source = metric.external.as_ref().ok_or("the metric has no source")?;
+    async fn external(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+        let source = metric.external.as_ref().ok_or(AutoscalerError::NoSource)?;
         let (name, selector) = (&source.metric.name, source.metric.selector.as_ref());
         let total = metrics::of_elsewhere(self.autoscaler.client(), self.namespace, name, selector).await?;
         let (replicas, current) = self.shared(total, &source.target, tolerance)?;

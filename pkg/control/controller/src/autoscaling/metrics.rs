@@ -11,8 +11,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::error::AutoscalerError;
 use super::replicas::{Sample, Samples};
-use crate::skeleton::message;
+use crate::skeleton::Error;
 
 /// The window of custom metrics that name none.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -57,10 +58,23 @@ struct MetricValue {
     window_seconds: Option<u64>,
 }
 
-async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, String> {
-    let text = raw::get(client, path).await.map_err(|error| message(&error))?;
-    let list: List<T> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
+    let text = raw::get(client, path).await?;
+    let list: List<T> = serde_json::from_str(&text)?;
     Ok(list.items)
+}
+
+/// Like [`read`], but an empty list is an error.
+async fn read_some<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    api: &'static str,
+    subject: String,
+) -> Result<Vec<T>, AutoscalerError> {
+    match read(client, path).await {
+        Ok(items) if items.is_empty() => Err(AutoscalerError::NoMetrics { subject, api }),
+        read => read.map_err(|cause| AutoscalerError::Fetch { subject, api, cause }),
+    }
 }
 
 fn milli(text: &str) -> Option<i64> {
@@ -74,12 +88,10 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-fn selector_text(selector: Option<&LabelSelector>) -> Result<String, String> {
+fn selector_text(selector: Option<&LabelSelector>) -> Result<String, Error> {
     let Some(selector) = selector else { return Ok(String::new()) };
-    let value = serde_json::to_value(selector).map_err(|error| error.to_string())?;
-    apimachinery::labels::LabelSelector::from_value(Some(&value))
-        .map(|s| s.to_string())
-        .map_err(|error| error.to_string())
+    let value = serde_json::to_value(selector)?;
+    Ok(apimachinery::labels::LabelSelector::from_value(Some(&value))?.to_string())
 }
 
 /// The usage of a resource by pods, or by one container of each.
@@ -89,18 +101,10 @@ pub async fn of_resource(
     selector: &str,
     resource: &str,
     container: Option<&str>,
-) -> Result<Samples, String> {
+) -> Result<Samples, AutoscalerError> {
     let path = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods?labelSelector={}", escaped(selector));
-    let pods: Vec<PodMetrics> = read(client, &path).await.map_err(|error| {
-        format!(
-            "unable to get metrics for resource {resource}: unable to fetch metrics from resource metrics API: {error}"
-        )
-    })?;
-    if pods.is_empty() {
-        return Err(format!(
-            "unable to get metrics for resource {resource}: no metrics returned from resource metrics API"
-        ));
-    }
+    let pods: Vec<PodMetrics> =
+        read_some(client, &path, "resource", format!("metrics for resource {resource}")).await?;
     let sample = |pod: PodMetrics| {
         let chosen = pod.containers.iter().filter(|own| container.is_none_or(|name| own.name == name));
         // A pod with a container that lacks the metric counts as one without.
@@ -120,14 +124,16 @@ pub async fn of_pods(
     selector: &str,
     metric: &str,
     metric_selector: Option<&LabelSelector>,
-) -> Result<Samples, String> {
+) -> Result<Samples, AutoscalerError> {
     let path = format!(
         "/apis/custom.metrics.k8s.io/v1beta2/namespaces/{namespace}/pods/*/{metric}?labelSelector={}&metricLabelSelector={}",
         escaped(selector),
         escaped(&selector_text(metric_selector)?)
     );
-    let values: Vec<MetricValue> = read(client, &path).await.map_err(|error| {
-        format!("unable to get metric {metric}: unable to fetch metrics from custom metrics API: {error}")
+    let values: Vec<MetricValue> = read(client, &path).await.map_err(|cause| AutoscalerError::Fetch {
+        subject: format!("metric {metric}"),
+        api: "custom",
+        cause,
     })?;
     let sample = |one: MetricValue| {
         let window = one.window_seconds.map_or(WINDOW, Duration::from_secs);
@@ -144,7 +150,7 @@ pub async fn of_object(
     resource: &str,
     metric: &str,
     metric_selector: Option<&LabelSelector>,
-) -> Result<i64, String> {
+) -> Result<i64, AutoscalerError> {
     let place = match object.kind.as_str() {
         "Namespace" => format!("namespaces/{}/metrics", object.name),
         _ => format!("namespaces/{namespace}/{resource}/{}", object.name),
@@ -153,11 +159,15 @@ pub async fn of_object(
         "/apis/custom.metrics.k8s.io/v1beta2/{place}/{metric}?metricLabelSelector={}",
         escaped(&selector_text(metric_selector)?)
     );
-    let values: Vec<MetricValue> = read(client, &path).await.map_err(|error| {
-        let (kind, name) = (&object.kind, &object.name);
-        format!("unable to get metric {metric}: {kind} on {namespace} {name}/unable to fetch metrics from custom metrics API: {error}")
+    let values: Vec<MetricValue> = read(client, &path).await.map_err(|cause| AutoscalerError::FetchObject {
+        metric: metric.to_owned(),
+        object: format!("{} on {namespace} {}", object.kind, object.name),
+        cause,
     })?;
-    values.first().and_then(|one| milli(&one.value)).ok_or_else(|| format!("no value of {metric} was returned"))
+    values
+        .first()
+        .and_then(|one| milli(&one.value))
+        .ok_or_else(|| AutoscalerError::NoValue { metric: metric.to_owned() })
 }
 
 /// The sum of an external metric.
@@ -166,18 +176,12 @@ pub async fn of_elsewhere(
     namespace: &str,
     metric: &str,
     metric_selector: Option<&LabelSelector>,
-) -> Result<i64, String> {
+) -> Result<i64, AutoscalerError> {
     let path = format!(
         "/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{metric}?labelSelector={}",
         escaped(&selector_text(metric_selector)?)
     );
-    let values: Vec<MetricValue> = read(client, &path).await.map_err(|error| {
-        format!("unable to get external metric {namespace}/{metric}: unable to fetch metrics from external metrics API: {error}")
-    })?;
-    if values.is_empty() {
-        return Err(format!(
-            "unable to get external metric {namespace}/{metric}: no metrics returned from external metrics API"
-        ));
-    }
+    let values: Vec<MetricValue> =
+        read_some(client, &path, "external", format!("external metric {namespace}/{metric}")).await?;
     Ok(values.iter().filter_map(|one| milli(&one.value)).sum())
 }

@@ -5,6 +5,7 @@
 //! is reviewed at upstream's interval, because metrics have no events.
 
 mod behavior;
+mod error;
 mod evaluate;
 mod metrics;
 mod replicas;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::autoscaling::behavior::{History, Range};
+use crate::autoscaling::error::AutoscalerError;
 use crate::autoscaling::evaluate::Evaluation;
 use crate::autoscaling::report::Report;
 use crate::discovery::{self, Known};
@@ -104,7 +106,7 @@ impl Autoscaler {
         let spec = &autoscaler.spec;
         let target = match self.target(&key.namespace, autoscaler).await {
             Ok(target) => target,
-            Err(why) => return report.no_scale(&why),
+            Err(why) => return report.no_scale(&why.to_string()),
         };
         report.has_scale(target.replicas);
         let (current, range) = (target.replicas, Range { min: spec.min_replicas.unwrap_or(1), max: spec.max_replicas });
@@ -146,7 +148,7 @@ impl Autoscaler {
     }
 
     /// Reads the scale of the target.
-    async fn target(&self, namespace: &str, autoscaler: &HorizontalPodAutoscaler) -> Result<Target, String> {
+    async fn target(&self, namespace: &str, autoscaler: &HorizontalPodAutoscaler) -> Result<Target, AutoscalerError> {
         let reference = &autoscaler.spec.scale_target_ref;
         let api_version = reference.api_version.as_deref().unwrap_or_default();
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
@@ -154,24 +156,24 @@ impl Autoscaler {
         let version = if version.is_empty() { &known.kind.version } else { version };
         let place = client::Source::at(group, version, &known.plural, Some(namespace)).path;
         let path = format!("{place}/{}/scale", reference.name);
-        let text = client::raw::get(&self.context.client, &path).await.map_err(|error| message(&error))?;
-        let scale: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        let text = client::raw::get(&self.context.client, &path).await.map_err(Error::Client)?;
+        let scale: Value = serde_json::from_str(&text).map_err(Error::Serde)?;
         let replicas = scale["spec"]["replicas"].as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or(0);
         let selector = scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
         Ok(Target { path, scale, replicas, selector })
     }
 
     /// Finds a kind of a group by its name.
-    async fn find_kind(&self, group: &str, kind: &str) -> Result<Known, String> {
+    async fn find_kind(&self, group: &str, kind: &str) -> Result<Known, AutoscalerError> {
         let find = |kinds: &[Known]| kinds.iter().find(|k| k.kind.group == group && k.kind.kind == kind).cloned();
         let kinds = self.kinds.lock().clone();
         if let Some(known) = find(&kinds) {
             return Ok(known);
         }
-        let kinds = discovery::kinds(&self.context.client).await.map_err(|error| error.to_string())?;
+        let kinds = discovery::kinds(&self.context.client).await?;
         let found = find(&kinds);
         *self.kinds.lock() = Arc::new(kinds);
-        found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
+        found.ok_or_else(|| AutoscalerError::UnknownKind { group: group.to_owned(), kind: kind.to_owned() })
     }
 
     /// The target's pods, which must not belong to another autoscaler as well. An error has a reason for the condition.
@@ -212,11 +214,11 @@ impl Autoscaler {
         Err(("AmbiguousSelector", why))
     }
 
-    async fn rescale(&self, target: &Target, replicas: i32) -> Result<(), String> {
+    async fn rescale(&self, target: &Target, replicas: i32) -> Result<(), Error> {
         let mut scale = target.scale.clone();
         scale["spec"]["replicas"] = json!(replicas);
         let sent = client::raw::send(&self.context.client, "PUT", &target.path, &scale).await;
-        sent.map(drop).map_err(|error| message(&error))
+        sent.map(drop).map_err(Error::Client)
     }
 
     fn client(&self) -> &Client {

@@ -9,6 +9,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
+use super::error::AutoscalerError;
+
 /// After its start, a pod may use much processor time for this long without being a sign of load.
 const CPU_INITIALIZATION: Duration = Duration::from_secs(300);
 /// A pod that was not ready this long after its start has never been ready.
@@ -55,7 +57,7 @@ pub struct Proposal {
 }
 
 /// The usage in relation to the target, with the values for the status.
-fn usage(samples: &HashMap<&str, i64>, target: &Target) -> Result<(f64, Option<i32>, i64), String> {
+fn usage(samples: &HashMap<&str, i64>, target: &Target) -> Result<(f64, Option<i32>, i64), AutoscalerError> {
     let total: i64 = samples.values().sum();
     let average = |total: i64, count: usize| total / i64::try_from(count.max(1)).unwrap_or(i64::MAX);
     match target {
@@ -68,7 +70,7 @@ fn usage(samples: &HashMap<&str, i64>, target: &Target) -> Result<(f64, Option<i
                 samples.iter().filter_map(|(pod, value)| Some((*value, *requests.get(*pod)?))).collect();
             let (used, requested) = known.iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
             if requested == 0 {
-                return Err("no metrics returned matched known pods".to_owned());
+                return Err(AutoscalerError::NoKnownPods);
             }
             let percent = i32::try_from(used * 100 / requested).unwrap_or(i32::MAX);
             Ok((f64::from(percent) / f64::from(*target), Some(percent), average(used, known.len())))
@@ -137,9 +139,9 @@ pub fn by_pods(
     is_cpu: bool,
     tolerance: Tolerance,
     now: Timestamp,
-) -> Result<Proposal, String> {
+) -> Result<Proposal, AutoscalerError> {
     if pods.is_empty() {
-        return Err("no pods returned by selector while calculating replica count".to_owned());
+        return Err(AutoscalerError::NoPods);
     }
     let groups = group(pods, samples, is_cpu, now);
     let counts = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none() && phase(pod) != "Failed";
@@ -147,7 +149,7 @@ pub fn by_pods(
     let usable = names.filter(|name| !groups.unready.contains(name));
     let mut values: HashMap<&str, i64> = usable.filter_map(|name| Some((name, samples.get(name)?.value))).collect();
     if values.is_empty() {
-        return Err("did not receive metrics for any ready pods".to_owned());
+        return Err(AutoscalerError::NoReadyPods);
     }
     let (ratio, utilization, average) = usage(&values, target)?;
     let proposal = |replicas| Proposal { replicas, utilization, average };

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::Event;
 use super::behavior::Settled;
+use crate::skeleton::Error;
 
 const ABLE: &str = "AbleToScale";
 const ACTIVE: &str = "ScalingActive";
@@ -96,7 +97,7 @@ impl Report {
         self.status.desired_replicas = replicas;
     }
 
-    pub fn rescaled(&mut self, replicas: i32, reason: &str, outcome: Result<(), String>) {
+    pub fn rescaled(&mut self, replicas: i32, reason: &str, outcome: Result<(), Error>) {
         match outcome {
             Ok(()) => {
                 self.status.desired_replicas = replicas;

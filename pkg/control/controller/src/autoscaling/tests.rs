@@ -62,7 +62,7 @@ fn utilization_leads_to_replicas() {
             i32::try_from(states.iter().filter(|s| !matches!(**s, "failed" | "deleted")).count()).expect("few");
         let target = Target::Utilization(50, requests);
         let proposal = by_pods(current, &pods, &samples(&values), &target, true, TENTH, now());
-        let replicas = proposal.map(|proposal| proposal.replicas);
+        let replicas = proposal.map(|proposal| proposal.replicas).map_err(|error| error.to_string());
         assert_eq!(replicas, expected.map_err(str::to_owned), "{what}");
     }
 }
@@ -145,6 +145,8 @@ fn a_request_of_the_pod_stands_for_those_of_its_containers() {
     let containers = json!([{"name": "a", "resources": {"requests": {"cpu": "100m", "memory": "1k"}}}]);
     let spec = json!({"resources": {"requests": {"cpu": "500m"}}, "containers": containers});
     let pods: [Pod; 1] = [serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).expect("a pod")];
-    let of = |resource, container| requests(&pods, resource, container).map(|all| all["p"]);
+    let of = |resource, container| {
+        requests(&pods, resource, container).map(|all| all["p"]).map_err(|error| error.to_string())
+    };
     assert_eq!((of("cpu", None), of("cpu", Some("a")), of("memory", None)), (Ok(500), Ok(100), Ok(1_000_000)));
 }

@@ -30,10 +30,12 @@ pub(super) async fn choose_node(
         return Ok(scheduler.schedule(pod, cluster)?);
     }
     let mut found = scheduler.search(pod, cluster, true)?;
-    let mut filtered = extenders.filter(pod, &found.feasible, cluster).await.map_err(Failure::Error)?;
+    let mut filtered =
+        extenders.filter(pod, &found.feasible, cluster).await.map_err(|error| Failure::Error(error.to_string()))?;
     if filtered.feasible.is_empty() && found.is_nominated {
         found = scheduler.search(pod, cluster, false)?;
-        filtered = extenders.filter(pod, &found.feasible, cluster).await.map_err(Failure::Error)?;
+        filtered =
+            extenders.filter(pod, &found.feasible, cluster).await.map_err(|error| Failure::Error(error.to_string()))?;
     }
     if filtered.feasible.is_empty() {
         let mut error = found.others;

@@ -20,7 +20,12 @@ impl Driver {
         let Some(scheduler) = scheduler else { return Err(NoRoom::default()) };
         let found = candidates(scheduler, pod, error, &mut self.cluster, &self.budgets.list())?;
         let asking = self.extenders.preempt(pod, found, &self.cluster);
-        let accepted = self.shutdown.race(asking).await.unwrap_or_else(|| Ok(Vec::new())).map_err(NoRoom::untried)?;
+        let accepted = self
+            .shutdown
+            .race(asking)
+            .await
+            .unwrap_or_else(|| Ok(Vec::new()))
+            .map_err(|error| NoRoom::untried(error.to_string()))?;
         nominate(&accepted, &self.cluster).ok_or_else(|| NoRoom::untried("no candidate node for preemption"))
     }
 

@@ -10,7 +10,9 @@ use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Serialize;
 use serde_json::Value;
+use tower::BoxError;
 
+use super::error::ExtenderError;
 use crate::configuration::{Extender, Tls};
 
 /// An answer may repeat the question, which lists the nodes, and have this much more.
@@ -34,24 +36,28 @@ impl Connection {
     }
 
     /// Posts `question` to a verb of the extender, and returns its answer.
-    pub async fn ask(&self, extender: &Extender, verb: &str, question: &impl Serialize) -> Result<Value, String> {
+    pub async fn ask(
+        &self,
+        extender: &Extender,
+        verb: &str,
+        question: &impl Serialize,
+    ) -> Result<Value, ExtenderError> {
         let url = format!("{}/{verb}", extender.url);
         let asking = async {
-            let body = serde_json::to_vec(question).map_err(|error| error.to_string())?;
+            let body = serde_json::to_vec(question)?;
             let limit = body.len() + ANSWER_EXTRA;
             let request = Request::builder().method(Method::POST).uri(&url).header(CONTENT_TYPE, "application/json");
-            let request = request.body(Full::new(body.into())).map_err(|error| error.to_string())?;
+            let request = request.body(Full::new(body.into()))?;
             let response = self.0.request(request).await.map_err(|error| root_cause(&error))?;
             if response.status() != 200 {
-                return Err(format!("code {}", response.status().as_u16()));
+                return Err(format!("code {}", response.status().as_u16()).into());
             }
-            let answer = Limited::new(response.into_body(), limit).collect().await;
-            let answer = answer.map_err(|error| error.to_string())?.to_bytes();
-            serde_json::from_slice(&answer).map_err(|error| format!("answer: {error}"))
+            let answer = Limited::new(response.into_body(), limit).collect().await?.to_bytes();
+            serde_json::from_slice(&answer).map_err(|error| BoxError::from(format!("answer: {error}")))
         };
         let answer = tokio::time::timeout(extender.timeout, asking).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {:?}", extender.timeout)));
-        answer.map_err(|why| format!("failed {verb} with extender at URL {url}, {why}"))
+        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {:?}", extender.timeout).into()));
+        answer.map_err(|cause| ExtenderError::Request { verb: verb.to_owned(), url, cause })
     }
 }
 

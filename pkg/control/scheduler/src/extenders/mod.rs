@@ -3,12 +3,14 @@
 //!
 //! The scheduler waits for their answers before the next decision, as that would be based on this one.
 
+mod error;
 mod http;
 mod objects;
 mod wire;
 
 use std::sync::Arc;
 
+use error::ExtenderError;
 use futures::future::join_all;
 use http::Connection;
 pub use objects::Objects;
@@ -65,20 +67,20 @@ impl Extenders {
     }
 
     /// Asks one extender after the other for the nodes that fit.
-    pub async fn filter(&self, pod: &Pod, feasible: &[NodeIndex], cluster: &Cluster) -> Result<Filtered, String> {
+    pub async fn filter(
+        &self,
+        pod: &Pod,
+        feasible: &[NodeIndex],
+        cluster: &Cluster,
+    ) -> Result<Filtered, ExtenderError> {
         let mut filtered = Filtered { feasible: feasible.to_vec(), refused: Vec::new() };
         for one in self.asked(pod, |one| &one.filter_verb) {
             if filtered.feasible.is_empty() {
                 break;
             }
-            let answer = match one
-                .ask_about_nodes(&one.settings.filter_verb, pod, &filtered.feasible, cluster, &self.objects)
-                .await
-            {
-                Ok(answer) => one.read_filtered(&answer, &filtered.feasible, cluster),
-                Err(error) => Err(error),
-            };
-            match answer {
+            let answer =
+                one.ask_about_nodes(&one.settings.filter_verb, pod, &filtered.feasible, cluster, &self.objects).await;
+            match answer.and_then(|answer| one.read_filtered(&answer, &filtered.feasible, cluster)) {
                 Ok(mut answer) => {
                     filtered.feasible = answer.feasible;
                     filtered.refused.append(&mut answer.refused);
@@ -101,7 +103,7 @@ impl Extenders {
         let mut totals = vec![0_i64; feasible.len()];
         for (one, answer) in join_all(questions).await {
             let answer = answer.unwrap_or_else(|error| {
-                tracing::warn!(error, "an extender did not score nodes");
+                tracing::warn!(%error, "an extender did not score nodes");
                 Value::Null
             });
             for host in items(&answer) {
@@ -123,16 +125,13 @@ impl Extenders {
         pod: &Pod,
         mut candidates: Vec<Candidate>,
         cluster: &Cluster,
-    ) -> Result<Vec<Candidate>, String> {
+    ) -> Result<Vec<Candidate>, ExtenderError> {
         for one in self.asked(pod, |one| &one.preempt_verb) {
             if candidates.is_empty() {
                 break;
             }
-            let answer = match one.ask_about_victims(pod, &candidates, cluster, &self.objects).await {
-                Ok(answer) => one.read_victims(&answer, cluster),
-                Err(error) => Err(error),
-            };
-            match answer {
+            let answer = one.ask_about_victims(pod, &candidates, cluster, &self.objects).await;
+            match answer.and_then(|answer| one.read_victims(&answer, cluster)) {
                 Ok(accepted) => candidates = accepted,
                 Err(error) => one.pass_over(error)?,
             }
@@ -141,7 +140,7 @@ impl Extenders {
     }
 
     /// Lets an extender bind the pod. `None` if none does that, or if it failed and can be ignored.
-    pub async fn bind(&self, pod: &Pod, node: &str) -> Option<Result<(), String>> {
+    pub async fn bind(&self, pod: &Pod, node: &str) -> Option<Result<(), ExtenderError>> {
         let one = self.asked(pod, |one| &one.bind_verb).next()?;
         let meta = &pod.metadata;
         let question =
@@ -165,11 +164,11 @@ impl Extender {
 
 impl Connected {
     /// Fails unless the extender can be ignored.
-    fn pass_over(&self, error: String) -> Result<(), String> {
+    fn pass_over(&self, error: ExtenderError) -> Result<(), ExtenderError> {
         if !self.settings.is_ignorable {
             return Err(error);
         }
-        tracing::warn!(error, "ignored an extender");
+        tracing::warn!(%error, "ignored an extender");
         Ok(())
     }
 
@@ -180,7 +179,7 @@ impl Connected {
         nodes: &[NodeIndex],
         cluster: &Cluster,
         objects: &Objects,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ExtenderError> {
         let pod = objects.pod(pod).await?;
         let names: Vec<&str> = nodes.iter().map(|index| name_of(cluster, *index)).collect();
         let question = match self.settings.is_node_cache_capable {
@@ -190,7 +189,7 @@ impl Connected {
         self.connection.ask(&self.settings, verb, &question).await
     }
 
-    fn read_filtered(&self, answer: &Value, asked: &[NodeIndex], cluster: &Cluster) -> Result<Filtered, String> {
+    fn read_filtered(&self, answer: &Value, asked: &[NodeIndex], cluster: &Cluster) -> Result<Filtered, ExtenderError> {
         wire::failure(answer)?;
         let names: Vec<&str> = match field(answer, "NodeNames") {
             Value::Array(_) if self.settings.is_node_cache_capable => texts(field(answer, "NodeNames")),
@@ -202,8 +201,7 @@ impl Connected {
         let find = |name: &str| asked.iter().copied().find(|index| name_of(cluster, *index) == name);
         let known = |name: &&str| {
             let url = &self.settings.url;
-            find(name)
-                .ok_or_else(|| format!("extender {url:?} returned the node {name:?}, which was not in the question"))
+            find(name).ok_or_else(|| ExtenderError::UnaskedNode { url: url.clone(), node: (*name).to_owned() })
         };
         let feasible = names.iter().map(known).collect::<Result<Vec<_>, _>>()?;
         let mut refused: Vec<(NodeIndex, Reason)> = Vec::new();
@@ -223,7 +221,7 @@ impl Connected {
         candidates: &[Candidate],
         cluster: &Cluster,
         objects: &Objects,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ExtenderError> {
         let pod = objects.pod(pod).await?;
         let mut victims = serde_json::Map::new();
         for candidate in candidates {
@@ -241,18 +239,18 @@ impl Connected {
         self.connection.ask(&self.settings, &self.settings.preempt_verb, &question).await
     }
 
-    fn read_victims(&self, answer: &Value, cluster: &Cluster) -> Result<Vec<Candidate>, String> {
+    fn read_victims(&self, answer: &Value, cluster: &Cluster) -> Result<Vec<Candidate>, ExtenderError> {
         let mut candidates = Vec::new();
         for (name, victims) in field(answer, "NodeNameToMetaVictims").as_object().into_iter().flatten() {
-            let (node, info) = cluster.node_named(name).ok_or_else(|| format!("there is no node {name:?}"))?;
+            let (node, info) = cluster.node_named(name).ok_or_else(|| ExtenderError::UnknownNode(name.clone()))?;
             let find = |victim: &Value| {
                 let uid = field(victim, "UID").as_str().unwrap_or_default();
                 let found = info.pods.iter().find(|pod| pod.metadata.uid == uid).cloned();
-                found.ok_or_else(|| format!("the pod with UID {uid:?} is not on node {name:?}"))
+                found.ok_or_else(|| ExtenderError::UnknownVictim { uid: uid.to_owned(), node: name.clone() })
             };
             let pods = items(field(victims, "Pods")).iter().map(find).collect::<Result<Vec<_>, _>>()?;
             if pods.is_empty() {
-                self.pass_over(format!("expected at least one victim pod on node {name:?}"))?;
+                self.pass_over(ExtenderError::NoVictim { node: name.clone() })?;
                 continue;
             }
             let violations = field(victims, "NumPDBViolations").as_u64().and_then(|count| usize::try_from(count).ok());

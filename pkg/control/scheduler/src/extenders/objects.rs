@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::error::ExtenderError;
 use super::wire::NodeList;
 use crate::configuration::Extender;
 use crate::types::Pod;
@@ -39,15 +40,15 @@ impl Objects {
         NodeList { items: names.iter().filter_map(find).collect() }
     }
 
-    pub async fn pod(&self, pod: &Pod) -> Result<Box<RawValue>, String> {
-        let text = raw::get(&self.client, &pod.path()).await.map_err(|error| raw::root_cause(&error))?;
-        RawValue::from_string(text).map_err(|error| error.to_string())
+    pub async fn pod(&self, pod: &Pod) -> Result<Box<RawValue>, ExtenderError> {
+        let text = raw::get(&self.client, &pod.path()).await?;
+        Ok(RawValue::from_string(text)?)
     }
 
-    pub async fn pods(&self, pods: &[Arc<Pod>]) -> Result<Vec<Value>, String> {
+    pub async fn pods(&self, pods: &[Arc<Pod>]) -> Result<Vec<Value>, ExtenderError> {
         let reads = pods.iter().cloned().map(|pod| async move {
             let text = self.pod(&pod).await?;
-            serde_json::from_str(text.get()).map_err(|error| error.to_string())
+            Ok(serde_json::from_str(text.get())?)
         });
         stream::iter(reads).buffered(READS).try_collect().await
     }

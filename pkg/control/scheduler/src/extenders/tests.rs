@@ -122,7 +122,7 @@ fn cluster() -> Cluster {
 /// The names of the nodes that fit, and of those that do not with the reasons.
 async fn filter(settings: &[String], pod: &Pod) -> Result<(String, String), String> {
     let cluster = cluster();
-    let found = extenders(settings).await.filter(pod, &[0, 1, 2], &cluster).await?;
+    let found = extenders(settings).await.filter(pod, &[0, 1, 2], &cluster).await.map_err(|error| error.to_string())?;
     let feasible: Vec<&str> = found.feasible.iter().map(|index| name_of(&cluster, *index)).collect();
     let refused = found
         .refused
@@ -224,7 +224,8 @@ async fn victims_are_accepted_or_replaced() {
             let url = format!("urlPrefix: 'http://127.0.0.1:{}'", server.port);
             let extenders = extenders(&[format!("{url}, preemptVerb: preempt, nodeCacheCapable: {cached}")]).await;
             let candidates = vec![Candidate::new(0, vec![pod("old", 0)], 0)];
-            let outcome = extenders.preempt(&pod("new", 0), candidates, &cluster()).await;
+            let outcome =
+                extenders.preempt(&pod("new", 0), candidates, &cluster()).await.map_err(|error| error.to_string());
             assert_eq!(outcome.map(|accepted| accepted.len()), expected.map_err(str::to_owned), "{answer}");
             let (_, question) = server.questions.recv_timeout(Duration::from_secs(9)).expect("a question");
             let victim = match cached {
@@ -247,7 +248,8 @@ async fn an_extender_binds_its_pods() {
         let server = Server::start(answer, None);
         let url = format!("urlPrefix: 'http://127.0.0.1:{}', ignorable: {ignorable}", server.port);
         let settings = format!("{url}, bindVerb: bind, managedResources: [{{ name: example.com/gpu }}]");
-        assert_eq!(extenders(&[settings]).await.bind(&pod("new", gpus), "b").await, expected, "{answer} {gpus}");
+        let bound = extenders(&[settings]).await.bind(&pod("new", gpus), "b").await;
+        assert_eq!(bound.map(|bound| bound.map_err(|error| error.to_string())), expected, "{answer} {gpus}");
         if gpus > 0 {
             let (_, question) = server.questions.recv_timeout(Duration::from_secs(9)).expect("a question");
             let expected = json!({ "PodName": "new", "PodNamespace": "default", "PodUID": "new-uid", "Node": "b" });

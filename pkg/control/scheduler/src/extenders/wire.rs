@@ -8,6 +8,8 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
+use super::error::ExtenderError;
+
 /// Either the nodes or their names.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -53,9 +55,9 @@ pub fn map(object: &Value) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Fails if the answer reports an error.
-pub fn failure(answer: &Value) -> Result<(), String> {
+pub fn failure(answer: &Value) -> Result<(), ExtenderError> {
     match field(answer, "Error").as_str() {
         None | Some("") => Ok(()),
-        Some(error) => Err(error.to_owned()),
+        Some(error) => Err(ExtenderError::Reported(error.to_owned())),
     }
 }

@@ -10,9 +10,10 @@ use rustls::sign::CertifiedKey;
 use super::references::{Fault, Grants};
 use super::route_types::RouteKind;
 use super::types::{Gateway, Listener};
+use crate::certificates::Unusable;
 
 /// Finds a Secret's certificate.
-pub type FindCertificate<'a> = dyn FnMut(&ObjectKey) -> Result<Arc<CertifiedKey>, String> + 'a;
+pub type FindCertificate<'a> = dyn FnMut(&ObjectKey) -> Result<Arc<CertifiedKey>, Unusable> + 'a;
 
 /// The use of a port. All Gateways and Ingresses share the ports of the nodes.
 #[derive(Clone, Debug)]

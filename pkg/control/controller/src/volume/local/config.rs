@@ -35,28 +35,59 @@ pub struct Config {
     classes: BTreeMap<String, Paths>,
 }
 
-fn paths(wire: Wire) -> Result<Paths, String> {
+/// Why the configuration is invalid, or has no directory for a volume.
+#[derive(Debug, thiserror::Error)]
+pub enum PathConfigError {
+    #[error("no valid config available")]
+    Missing,
+    #[error("config.json: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("sharedFileSystemPath is not supported by the packaged provisioner")]
+    SharedFileSystem,
+    #[error("setupCommand and teardownCommand are not supported by the packaged provisioner")]
+    Commands,
+    #[error("path must start with / for path {path} on node {node}")]
+    RelativePath { path: String, node: String },
+    #[error("cannot use root ('/') as path on node {node}")]
+    RootPath { node: String },
+    #[error("duplicate path {path} on node {node}")]
+    DuplicatePath { path: String, node: String },
+    #[error("duplicate node {node}")]
+    DuplicateNode { node: String },
+    #[error("config for class {class} is invalid: {cause}")]
+    InvalidClass { class: String, cause: Box<Self> },
+    #[error("config doesn't contain storage class {0}")]
+    UnknownClass(String),
+    #[error("config doesn't contain node {0}, and no {OTHER_NODES} available")]
+    UnknownNode(String),
+    #[error("no local path available on node {node}")]
+    NoPath { node: String },
+    #[error("config doesn't contain path {path} on node {node}")]
+    UnknownPath { path: String, node: String },
+}
+
+fn paths(wire: Wire) -> Result<Paths, PathConfigError> {
     if !wire.shared_file_system_path.is_empty() {
-        return Err("sharedFileSystemPath is not supported by the packaged provisioner".to_owned());
+        return Err(PathConfigError::SharedFileSystem);
     }
     let mut paths = Paths::new();
     for NodePaths { node, paths: listed } in wire.node_path_map.unwrap_or_default() {
         let mut folders: Vec<String> = Vec::new();
         for path in listed {
             if !path.starts_with('/') {
-                return Err(format!("path must start with / for path {path} on node {node}"));
+                return Err(PathConfigError::RelativePath { path, node });
             }
             let folder = Path::new(&path).components().as_path().display().to_string();
             if folder == "/" {
-                return Err(format!("cannot use root ('/') as path on node {node}"));
+                return Err(PathConfigError::RootPath { node });
             }
             if folders.contains(&folder) {
-                return Err(format!("duplicate path {path} on node {node}"));
+                return Err(PathConfigError::DuplicatePath { path, node });
             }
             folders.push(folder);
         }
         if paths.contains_key(&node) {
-            return Err(format!("duplicate node {node}"));
+            return Err(PathConfigError::DuplicateNode { node });
         }
         paths.insert(node, folders);
     }
@@ -64,36 +95,45 @@ fn paths(wire: Wire) -> Result<Paths, String> {
 }
 
 impl Config {
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let mut wire: Wire = serde_json::from_str(text).map_err(|error| format!("config.json: {error}"))?;
+    pub fn parse(text: &str) -> Result<Self, PathConfigError> {
+        let mut wire: Wire = serde_json::from_str(text)?;
         if !wire.setup_command.is_empty() || !wire.teardown_command.is_empty() {
-            return Err("setupCommand and teardownCommand are not supported by the packaged provisioner".to_owned());
+            return Err(PathConfigError::Commands);
         }
         let classes = std::mem::take(&mut wire.storage_class_configs).into_iter();
         let classes = classes.map(|(name, wire)| {
-            let paths = paths(wire).map_err(|why| format!("config for class {name} is invalid: {why}"))?;
+            let paths = paths(wire)
+                .map_err(|why| PathConfigError::InvalidClass { class: name.clone(), cause: Box::new(why) })?;
             Ok((name, paths))
         });
-        Ok(Self { classes: classes.collect::<Result<_, String>>()?, all: paths(wire)? })
+        Ok(Self { classes: classes.collect::<Result<_, PathConfigError>>()?, all: paths(wire)? })
     }
 
     /// The folder for a volume of the class on a node. If there are several, a given volume always gets the same one.
-    pub fn path(&self, class: &str, node: &str, requested: Option<&str>, volume: &str) -> Result<&str, String> {
+    pub fn path(
+        &self,
+        class: &str,
+        node: &str,
+        requested: Option<&str>,
+        volume: &str,
+    ) -> Result<&str, PathConfigError> {
         let paths = match self.classes.is_empty() {
             true => &self.all,
-            false => self.classes.get(class).ok_or_else(|| format!("config doesn't contain storage class {class}"))?,
+            false => self.classes.get(class).ok_or_else(|| PathConfigError::UnknownClass(class.to_owned()))?,
         };
         let folders = paths
             .get(node)
             .or_else(|| paths.get(OTHER_NODES))
-            .ok_or_else(|| format!("config doesn't contain node {node}, and no {OTHER_NODES} available"))?;
+            .ok_or_else(|| PathConfigError::UnknownNode(node.to_owned()))?;
         if folders.is_empty() {
-            return Err(format!("no local path available on node {node}"));
+            return Err(PathConfigError::NoPath { node: node.to_owned() });
         }
         match requested {
             Some(path) => {
                 let found = folders.iter().find(|folder| *folder == path);
-                found.map(String::as_str).ok_or_else(|| format!("config doesn't contain path {path} on node {node}"))
+                found
+                    .map(String::as_str)
+                    .ok_or_else(|| PathConfigError::UnknownPath { path: path.to_owned(), node: node.to_owned() })
             }
             None => Ok(&folders[volume.bytes().map(usize::from).sum::<usize>() % folders.len()]),
         }
@@ -106,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    fn config(nodes: Value) -> Result<Config, String> {
+    fn config(nodes: Value) -> Result<Config, PathConfigError> {
         Config::parse(&json!({ "nodePathMap": nodes }).to_string())
     }
 
@@ -117,7 +157,7 @@ mod tests {
         ]))
         .unwrap();
         let path = |node: &str, requested: Option<&str>| {
-            config.path("c", node, requested, "pvc-1").map_err(|why| why.to_owned())
+            config.path("c", node, requested, "pvc-1").map_err(|why| why.to_string())
         };
         assert_eq!(path("other", None), Ok("/opt/local"));
         assert_eq!(path("a", Some("/b")), Ok("/b"));
@@ -133,10 +173,11 @@ mod tests {
         let fast = json!({ "nodePathMap": [{ "node": "a", "paths": ["/fast"] }] });
         let config =
             Config::parse(&json!({ "nodePathMap": [], "storageClassConfigs": { "fast": fast } }).to_string()).unwrap();
-        assert_eq!(config.path("fast", "a", None, "v"), Ok("/fast"));
-        assert_eq!(config.path("slow", "a", None, "v"), Err("config doesn't contain storage class slow".into()));
+        let path = |class, node| config.path(class, node, None, "v").map_err(|error| error.to_string());
+        assert_eq!(path("fast", "a"), Ok("/fast"));
+        assert_eq!(path("slow", "a"), Err("config doesn't contain storage class slow".into()));
         let text = format!("config doesn't contain node b, and no {OTHER_NODES} available");
-        assert_eq!(config.path("fast", "b", None, "v"), Err(text));
+        assert_eq!(path("fast", "b"), Err(text));
     }
 
     #[test]
@@ -148,13 +189,13 @@ mod tests {
             (one(json!(["/x", "/x/"])), "duplicate path /x/ on node a"),
             (json!([{ "node": "a" }, { "node": "a" }]), "duplicate node a"),
         ] {
-            assert_eq!(config(nodes).unwrap_err(), expected);
+            assert_eq!(config(nodes).unwrap_err().to_string(), expected);
         }
         let shared = json!({ "nodePathMap": [], "sharedFileSystemPath": "/nfs" }).to_string();
         assert_eq!(
-            Config::parse(&shared).unwrap_err(),
+            Config::parse(&shared).unwrap_err().to_string(),
             "sharedFileSystemPath is not supported by the packaged provisioner"
         );
-        assert!(Config::parse("#").unwrap_err().starts_with("config.json: "));
+        assert!(Config::parse("#").unwrap_err().to_string().starts_with("config.json: "));
     }
 }

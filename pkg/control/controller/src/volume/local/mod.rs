@@ -24,6 +24,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use parking_lot::Mutex;
 use volume_binding::{Claim, Reclaim, Volume, VolumePhase};
 
+use self::config::PathConfigError;
 use crate::node::is_ready;
 use crate::skeleton::{Context, Error, SyncResult, Tasks};
 
@@ -61,7 +62,7 @@ struct Provisioner {
     classes: Store<StorageClass>,
     nodes: Store<Node>,
     /// The last valid configuration, or why there is none.
-    config: Mutex<Result<Arc<config::Config>, String>>,
+    config: Mutex<Result<Arc<config::Config>, Arc<PathConfigError>>>,
     /// The delay after the next failure, by volume.
     retries: Mutex<HashMap<CompactString, Backoff>>,
     queue: WorkQueue<Key>,
@@ -99,7 +100,7 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
         volumes: volumes.store(),
         classes: classes.store(),
         nodes: nodes.store(),
-        config: Mutex::new(Err("no valid config available".to_owned())),
+        config: Mutex::new(Err(Arc::new(PathConfigError::Missing))),
         retries: Mutex::default(),
         queue: WorkQueue::new("local_path"),
         context: context.clone(),
@@ -170,12 +171,12 @@ impl Provisioner {
             Err(why) => {
                 tracing::warn!(
                     config_map = settings.name(),
-                    why,
+                    why = why.to_string(),
                     "keeping the previous configuration of local volumes"
                 );
                 let mut config = self.config.lock();
                 if config.is_err() {
-                    *config = Err(why);
+                    *config = Err(Arc::new(why));
                 }
             }
         }

@@ -1,5 +1,7 @@
 //! Provisions a volume for a claim: a folder on the node chosen by the scheduler, and its PersistentVolume.
 
+use std::fmt::Display;
+
 use client::{Cached as _, EventType, ObjectKey};
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -19,15 +21,15 @@ struct Refusal {
     is_of_the_node: bool,
 }
 
-impl From<String> for Refusal {
-    fn from(text: String) -> Self {
-        Self { text, is_of_the_node: false }
+impl<E: Display> From<E> for Refusal {
+    fn from(cause: E) -> Self {
+        Self { text: cause.to_string(), is_of_the_node: false }
     }
 }
 
 impl Refusal {
-    fn of_the_node(text: impl Into<String>) -> Self {
-        Self { text: text.into(), is_of_the_node: true }
+    fn of_the_node(cause: impl Display) -> Self {
+        Self { text: cause.to_string(), is_of_the_node: true }
     }
 }
 
@@ -108,7 +110,7 @@ impl Provisioner {
         class: &StorageClass,
     ) -> Result<PersistentVolume, Refusal> {
         check(live, class)?;
-        let node = claim.selected_node.as_deref().ok_or("configuration error, no node was specified".to_owned())?;
+        let node = claim.selected_node.as_deref().ok_or("configuration error, no node was specified")?;
         let node: Node = match self.nodes.get("", node) {
             Some(node) => (*node).clone(),
             None => return Err(Refusal::of_the_node(format!("node {node:?} not found"))),

@@ -17,30 +17,50 @@ pub const NODE: &str = "local.path.provisioner/selected-node";
 /// Keeps the volume until its folder is removed, even if somebody deletes the object first.
 pub const FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 
+/// Why a claim and its class describe no volume.
+#[derive(Debug, thiserror::Error)]
+pub enum LocalVolumeError {
+    #[error("failed to create path from pattern {pattern}: {cause}")]
+    Pattern { pattern: String, cause: Box<Self> },
+    #[error("pathPattern must start with {{{{ .PVC.Namespace }}}}/{{{{ .PVC.Name }}}}/: {0}")]
+    ForeignPath(String),
+    #[error("folder path contains invalid references: {0}")]
+    InvalidPath(String),
+    #[error("unclosed action")]
+    UnclosedAction,
+    #[error("the claim has no {0}")]
+    MissingKey(String),
+    #[error("{{{{ {0} }}}} is not supported")]
+    UnknownField(String),
+    #[error("{0:?} is not a recognised volume type")]
+    UnknownType(String),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
 /// The volume's folder below the node's: the pattern of its class, or a unique name.
-pub fn folder(volume: &str, claim: &ObjectMeta, pattern: Option<&str>) -> Result<String, String> {
+pub fn folder(volume: &str, claim: &ObjectMeta, pattern: Option<&str>) -> Result<String, LocalVolumeError> {
     let (namespace, name) = (claim.namespace.as_deref().unwrap_or(""), claim.name.as_deref().unwrap_or(""));
     let Some(pattern) = pattern else { return Ok(format!("{volume}_{namespace}_{name}")) };
-    let failed = |why: String| format!("failed to create path from pattern {pattern}: {why}");
+    let failed = |cause| LocalVolumeError::Pattern { pattern: pattern.to_owned(), cause: Box::new(cause) };
     let path = expand(pattern, volume, claim).map_err(failed)?;
     let below = path.strip_prefix(&format!("{namespace}/{name}"));
     if below.is_none_or(|below| !below.is_empty() && !below.starts_with('/')) {
-        let text = format!("pathPattern must start with {{{{ .PVC.Namespace }}}}/{{{{ .PVC.Name }}}}/: {path}");
-        return Err(failed(text));
+        return Err(failed(LocalVolumeError::ForeignPath(path)));
     }
     let path = path.trim_end_matches('/');
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if path.split('/').any(|part| part.is_empty() || part.starts_with('.') || !part.chars().all(is_plain)) {
-        return Err(format!("folder path contains invalid references: {path}"));
+        return Err(LocalVolumeError::InvalidPath(path.to_owned()));
     }
     Ok(path.to_owned())
 }
 
 /// Expands the fields in a pattern like Go's templates.
-fn expand(pattern: &str, volume: &str, claim: &ObjectMeta) -> Result<String, String> {
+fn expand(pattern: &str, volume: &str, claim: &ObjectMeta) -> Result<String, LocalVolumeError> {
     let (mut path, mut rest) = (String::new(), pattern);
     while let Some((text, after)) = rest.split_once("{{") {
-        let (field, after) = after.split_once("}}").ok_or("unclosed action")?;
+        let (field, after) = after.split_once("}}").ok_or(LocalVolumeError::UnclosedAction)?;
         path.push_str(text);
         path.push_str(value(field.trim_matches(['-', ' ']), volume, claim)?);
         rest = after;
@@ -49,10 +69,10 @@ fn expand(pattern: &str, volume: &str, claim: &ObjectMeta) -> Result<String, Str
     Ok(path)
 }
 
-fn value<'a>(field: &str, volume: &'a str, claim: &'a ObjectMeta) -> Result<&'a str, String> {
+fn value<'a>(field: &str, volume: &'a str, claim: &'a ObjectMeta) -> Result<&'a str, LocalVolumeError> {
     let of = |map: &'a Option<BTreeMap<String, String>>, key: &str| {
         let value = map.as_ref().and_then(|map| map.get(key)).map(String::as_str);
-        value.ok_or_else(|| format!("the claim has no {key}"))
+        value.ok_or_else(|| LocalVolumeError::MissingKey(key.to_owned()))
     };
     let indexed = field.strip_prefix("index ").and_then(|rest| rest.trim().split_once(' '));
     let indexed = indexed.map(|(map, key)| (map, key.trim().trim_matches('"')));
@@ -62,7 +82,7 @@ fn value<'a>(field: &str, volume: &'a str, claim: &'a ObjectMeta) -> Result<&'a 
         (".PVC.Name", _) => Ok(claim.name.as_deref().unwrap_or("")),
         (_, Some((".PVC.Labels", key))) => of(&claim.labels, key),
         (_, Some((".PVC.Annotations", key))) => of(&claim.annotations, key),
-        _ => Err(format!("{{{{ {field} }}}} is not supported")),
+        _ => Err(LocalVolumeError::UnknownField(field.to_owned())),
     }
 }
 
@@ -73,14 +93,14 @@ pub fn object(
     node: &Node,
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
-) -> Result<PersistentVolume, String> {
+) -> Result<PersistentVolume, LocalVolumeError> {
     let annotation = |metadata: &ObjectMeta, key: &str| metadata.annotations.as_ref()?.get(key).cloned();
     let kind = annotation(&claim.metadata, "volumeType").or(annotation(&class.metadata, "defaultVolumeType"));
     let kind = kind.unwrap_or_else(|| "hostPath".to_owned());
     let (field, source) = match kind.to_lowercase().as_str() {
         "local" => ("local", json!({ "path": path })),
         "hostpath" => ("hostPath", json!({ "path": path, "type": "DirectoryOrCreate" })),
-        _ => return Err(format!("{kind:?} is not a recognised volume type")),
+        _ => return Err(LocalVolumeError::UnknownType(kind)),
     };
     let node_name = node.metadata.name.as_deref().unwrap_or("");
     let host = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME)).map_or(node_name, String::as_str);
@@ -101,7 +121,7 @@ pub fn object(
             field: source,
         },
     });
-    typed(&volume).map_err(|error| error.to_string())
+    Ok(typed(&volume)?)
 }
 
 /// Splits the path of a volume into the node's folder and the volume's own, as created by [`folder`].
@@ -155,7 +175,7 @@ mod tests {
             (Some("ns/data/{{ .PVC.UID }}"), Err("{{ .PVC.UID }} is not supported")),
             (Some("ns/data/{{ .PVName"), Err("unclosed action")),
         ] {
-            let folder = folder("pvc-1", &claim().metadata, pattern);
+            let folder = folder("pvc-1", &claim().metadata, pattern).map_err(|error| error.to_string());
             match expected {
                 Ok(expected) => {
                     let folder = folder.unwrap();
@@ -194,7 +214,10 @@ mod tests {
         assert_eq!((&kept["spec"]["local"], &kept["metadata"]["finalizers"]), (&json!({ "path": "/s/x" }), &json!([])));
         let mut odd = claim();
         odd.metadata.annotations.get_or_insert_default().insert("volumeType".into(), "nfs".into());
-        assert_eq!(object(&odd, &class(json!({}), "Delete")).unwrap_err(), r#""nfs" is not a recognised volume type"#);
+        assert_eq!(
+            object(&odd, &class(json!({}), "Delete")).unwrap_err().to_string(),
+            r#""nfs" is not a recognised volume type"#
+        );
     }
 
     #[test]
