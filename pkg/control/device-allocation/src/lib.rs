@@ -1,5 +1,6 @@
 //! Chooses devices for ResourceClaims: from the devices in ResourceSlices and those in use, it makes the allocation for
 //! one node, or finds that there is none. Follows `k8s.io/dynamic-resource-allocation/structured`.
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 //!
 //! The crate does not know its callers and writes nothing. A [`Plan`] holds the requests of a pod's claims and is used
 //! for one node after the other. Start reading at [`Plan::allocate`]; [`search`] picks the devices.

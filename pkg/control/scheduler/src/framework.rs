@@ -1,5 +1,6 @@
 //! The interface of plugins: they examine a pod once (`pre_filter`, `pre_score`), so that each node is then cheap to
 //! check.
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/scheduling-framework/>.
 //!
 //! The phases and their meaning are those of upstream's scheduling framework (KEP-624).
 

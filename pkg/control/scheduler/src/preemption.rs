@@ -1,6 +1,7 @@
 //! DefaultPreemption: if no node fits, finds one where evicting pods of lower priority makes room, with as few and as
 //! unimportant victims as possible. Pure; the loop deletes the victims.
 //! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/defaultpreemption`.
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/>.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -1,4 +1,5 @@
 //! A pod's inter-pod affinity, compiled once. Pods of a controller have equal terms, so the cluster groups them.
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>.
 
 use std::collections::HashMap;
 use std::sync::Arc;

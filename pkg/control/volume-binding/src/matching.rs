@@ -1,4 +1,5 @@
 //! The matching rules: capacity, smallest fit, modes, classes, selectors and volumes reserved for a claim.
+//! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! The commands ADD, DEL, CHECK and VERSION.
+//! See <https://www.cni.dev/docs/spec/>.
 
 use std::fs::File;
 use std::hash::Hasher as _;

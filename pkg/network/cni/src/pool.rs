@@ -1,5 +1,6 @@
 //! The addresses of a node's pod ranges, by number. A pod has the same number in each range, so two addresses that belong
 //! together always belong to the same hardware address.
+//! See <https://www.rfc-editor.org/rfc/rfc2526>.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;

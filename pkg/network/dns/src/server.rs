@@ -1,4 +1,5 @@
 //! The DNS protocol: from a query to its response.
+//! See <https://www.rfc-editor.org/rfc/rfc1035>.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,5 @@
 //! Resolves names of the cluster to records.
+//! See <https://github.com/kubernetes/dns/blob/master/docs/specification.md>.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};

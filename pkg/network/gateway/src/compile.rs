@@ -1,4 +1,5 @@
 //! From Ingresses to routes and to the certificates of their hosts.
+//! See <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Headers on their way through the proxy.
+//! See <https://www.rfc-editor.org/rfc/rfc9112>.
 
 use http::header::{
     CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE,

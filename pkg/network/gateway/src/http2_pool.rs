@@ -1,4 +1,5 @@
 //! HTTP/2 connections to endpoints. Requests share them, up to the number of streams that any endpoint accepts.
+//! See <https://www.rfc-editor.org/rfc/rfc9113>.
 
 use std::collections::HashMap;
 use std::io;

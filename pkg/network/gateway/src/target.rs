@@ -1,4 +1,5 @@
 //! The host and the path of a request, in the one form that the gateway and its backends both understand.
+//! See <https://www.rfc-editor.org/rfc/rfc3986>.
 
 use std::borrow::Cow;
 

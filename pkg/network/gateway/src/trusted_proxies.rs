@@ -1,4 +1,5 @@
 //! Proxies in front of the gateway, and what their headers say about the client.
+//! See <https://www.rfc-editor.org/rfc/rfc7239>.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};

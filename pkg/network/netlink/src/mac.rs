@@ -1,4 +1,5 @@
 //! Hardware addresses.
+//! See <https://www.rfc-editor.org/rfc/rfc4291>.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,4 +1,5 @@
 //! A NetworkPolicy in the form that rules are made from.
+//! See <https://kubernetes.io/docs/concepts/services-networking/network-policies/>.
 
 use apimachinery::labels::{LabelSelector, SelectorError};
 use ipnet::IpNet;

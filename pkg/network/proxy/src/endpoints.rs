@@ -1,4 +1,5 @@
 //! Chooses the endpoints of a Service's port by their state, their place and their hints.
+//! See <https://kubernetes.io/docs/reference/networking/virtual-ips/>.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

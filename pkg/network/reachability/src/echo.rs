@@ -1,4 +1,5 @@
 //! ICMP echo on a raw socket. Answers wait in the kernel until the round ends, so they wake nobody.
+//! See <https://www.rfc-editor.org/rfc/rfc792>.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,5 @@
 //! ARP frames: who has an IPv4 address (RFC 826, RFC 5227).
+//! See <https://www.rfc-editor.org/rfc/rfc826>.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,5 @@
 //! Neighbour discovery: who has an IPv6 address (RFC 4861). The kernel adds the IPv6 header and the checksum.
+//! See <https://www.rfc-editor.org/rfc/rfc4861>.
 
 use std::net::Ipv6Addr;
 

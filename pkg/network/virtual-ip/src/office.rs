@@ -1,4 +1,5 @@
 //! The addresses that this server has while it is the holder.
+//! See <https://www.rfc-editor.org/rfc/rfc5227>.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

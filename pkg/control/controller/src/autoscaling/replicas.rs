@@ -1,4 +1,5 @@
 //! The number of replicas that a metric asks for. All quantities are in thousandths.
+//! See <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
 //!
 //! Pods without a metric, and pods that are not ready yet, never cause a change by themselves: they count as idle when
 //! the load grows, and as busy when it falls.

@@ -1,4 +1,5 @@
 //! Calculates when a CronJob is due, without I/O.
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/>.
 
 use apimachinery::cron::Schedule;
 use jiff::{SignedDuration, Timestamp};

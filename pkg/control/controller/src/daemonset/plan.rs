@@ -1,4 +1,5 @@
 //! Decides which pods of a DaemonSet to create and delete, without I/O.
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Calculates the status of a budget, without I/O.
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/disruptions/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

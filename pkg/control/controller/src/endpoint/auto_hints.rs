@@ -1,5 +1,6 @@
 //! The annotation `service.kubernetes.io/topology-mode: Auto`: each zone gets endpoints in proportion to its CPUs, which
 //! stand for the traffic that it sends.
+//! See <https://kubernetes.io/docs/concepts/services-networking/topology-aware-routing/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

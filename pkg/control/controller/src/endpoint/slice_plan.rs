@@ -1,5 +1,6 @@
 //! Distributes endpoints among slices, without I/O. Endpoints stay in their slice, and as few slices as possible are
 //! written.
+//! See <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>.
 
 use std::collections::{BTreeMap, HashMap};
 

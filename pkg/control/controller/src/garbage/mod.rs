@@ -1,5 +1,6 @@
 //! The garbage collector deletes objects that have lost all their owners, in the order chosen by whoever deleted the
 //! owner. Follows `k8s.io/kubernetes/pkg/controller/garbagecollector`.
+//! See <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>.
 //!
 //! The graph is fed by watches and may lag. So before anything is deleted, the object and each of its owners are read
 //! live and compared by UID.

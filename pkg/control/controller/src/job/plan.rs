@@ -1,4 +1,5 @@
 //! Decides what a job needs next, without I/O.
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/job/>.
 //!
 //! A finished pod is counted exactly once. First its UID goes into `uncountedTerminatedPods`, then its finalizer is
 //! removed, and only when that is seen does the UID become a count. Successes of indexed jobs need no UIDs, because the

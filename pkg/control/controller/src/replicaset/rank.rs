@@ -1,4 +1,5 @@
 //! Decides which excess pods to delete first.
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/>.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;

@@ -1,4 +1,5 @@
 //! The next steps of a StatefulSet and its status, without I/O.
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

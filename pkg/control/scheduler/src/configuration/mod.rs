@@ -1,4 +1,5 @@
 //! The configuration file: `KubeSchedulerConfiguration` of `kubescheduler.config.k8s.io/v1`.
+//! See <https://kubernetes.io/docs/reference/scheduling/config/>.
 //!
 //! Every fault is reported with the path of its field. A setting that has no effect here is refused unless it is
 //! upstream's default.

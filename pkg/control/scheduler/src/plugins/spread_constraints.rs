@@ -1,5 +1,6 @@
 //! PodTopologySpread: the constraints of a pod. The defaults count pods of the same controller, which are recognised by
 //! the labels that it gives them.
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
 
 use apimachinery::labels::{LabelSelector, Operator, Requirement};
 use component_helpers::scheduling::tolerates;
