@@ -22,10 +22,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let mut tasks = Tasks::new();
     tasks.feed(&secrets, enqueue(&queue));
     let shared = Arc::new((context.clone(), secrets.store()));
-    tasks.work(NAME, &queue, 1, move |key| {
-        let shared = shared.clone();
-        async move { sync(&shared.0, &shared.1, key).await }
-    });
+    tasks.work_with(NAME, &queue, 1, &shared, |shared, key| async move { sync(&shared.0, &shared.1, key).await });
     tasks.run(&context).await
 }
 

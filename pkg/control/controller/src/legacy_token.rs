@@ -43,9 +43,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let controller =
         Arc::new(Controller { secrets: secrets.store(), accounts: accounts.store(), context: context.clone() });
     let mut tasks = Tasks::new();
-    tasks.work(NAME, &queue, 1, move |()| {
-        let controller = controller.clone();
-        async move { controller.sync(controller.context.now().to_zoned(TimeZone::UTC).date()).await }
+    tasks.work_with(NAME, &queue, 1, &controller, |controller, ()| async move {
+        controller.sync(controller.context.now().to_zoned(TimeZone::UTC).date()).await
     });
     tasks.run(&context).await
 }

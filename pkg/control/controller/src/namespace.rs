@@ -57,10 +57,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         }
     });
     let controller = Arc::new(Controller { client: context.client.clone(), namespaces: namespaces.store() });
-    tasks.work(NAME, &queue, WORKERS, move |key: ObjectKey| {
-        let controller = controller.clone();
-        async move { controller.sync(&key.name).await }
-    });
+    tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key: ObjectKey| async move { c.sync(&key.name).await });
     tasks.run(&context).await
 }
 

@@ -80,13 +80,10 @@ pub async fn run(context: Context, usage: Arc<dyn QuotaUsage>) -> Result<(), Err
             }
         }
     });
-    tasks.feed(&pods, {
-        let controller = controller.clone();
-        move |change: &Change<SlimPod>| {
-            let counted = |pod: &Option<Arc<SlimPod>>| pod.as_ref().is_some_and(|pod| !pod.is_finished());
-            if counted(&change.old) && !counted(&change.new) {
-                controller.enqueue_namespace(&change.key.namespace);
-            }
+    tasks.feed_with(&pods, &controller, |controller, change| {
+        let counted = |pod: &Option<Arc<SlimPod>>| pod.as_ref().is_some_and(|pod| !pod.is_finished());
+        if counted(&change.old) && !counted(&change.new) {
+            controller.enqueue_namespace(&change.key.namespace);
         }
     });
     tasks.spawn({
@@ -98,11 +95,7 @@ pub async fn run(context: Context, usage: Arc<dyn QuotaUsage>) -> Result<(), Err
             }
         }
     });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key| {
-        let c = c.clone();
-        async move { c.sync(key).await }
-    });
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 

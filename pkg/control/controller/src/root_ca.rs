@@ -36,10 +36,13 @@ pub async fn run(context: Context, pem: String) -> Result<(), Error> {
     });
     let publisher =
         Arc::new(Publisher { context: context.clone(), namespaces: namespaces.store(), maps: maps.store(), pem });
-    tasks.work(NAME, &queue, 1, move |key: ObjectKey| {
-        let publisher = publisher.clone();
-        async move { publisher.sync(&key.name).await }
-    });
+    tasks.work_with(
+        NAME,
+        &queue,
+        1,
+        &publisher,
+        |publisher, key: ObjectKey| async move { publisher.sync(&key.name).await },
+    );
     tasks.run(&context).await
 }
 

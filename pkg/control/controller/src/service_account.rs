@@ -30,9 +30,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
         }
     });
     let controller = Arc::new((context.clone(), namespaces.store(), accounts.store()));
-    tasks.work(NAME, &queue, 1, move |key: ObjectKey| {
-        let controller = controller.clone();
-        async move { sync(&controller.0, &controller.1, &controller.2, &key.name).await }
+    tasks.work_with(NAME, &queue, 1, &controller, |controller, key: ObjectKey| async move {
+        sync(&controller.0, &controller.1, &controller.2, &key.name).await
     });
     tasks.run(&context).await
 }

@@ -108,6 +108,17 @@ impl Tasks {
         self.spawn(informer.handle(handle).panics());
     }
 
+    /// Like [`Self::feed`], for a handler that needs its controller.
+    pub fn feed_with<T: Cached, C: Send + Sync + 'static>(
+        &mut self,
+        informer: &Informer<T>,
+        controller: &Arc<C>,
+        handle: fn(&C, &Change<T>),
+    ) {
+        let controller = controller.clone();
+        self.feed(informer, move |change| handle(&controller, change));
+    }
+
     /// Runs another task of the controller.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.set.spawn(task.boxed());
@@ -127,6 +138,23 @@ impl Tasks {
         for _ in 0..count {
             self.spawn(worker(name, queue.clone(), sync.clone()));
         }
+    }
+
+    /// Like [`Self::work`], for a sync that needs its controller.
+    pub fn work_with<K, C, F>(
+        &mut self,
+        name: &'static str,
+        queue: &WorkQueue<K>,
+        count: usize,
+        controller: &Arc<C>,
+        sync: fn(Arc<C>, K) -> F,
+    ) where
+        K: Clone + Eq + Hash + Send + Sync + std::fmt::Debug + 'static,
+        C: Send + Sync + 'static,
+        F: Future<Output = SyncResult> + Send + 'static,
+    {
+        let controller = controller.clone();
+        self.work(name, queue, count, move |key| sync(controller.clone(), key));
     }
 
     /// Runs until shutdown, or until a task ends unexpectedly.

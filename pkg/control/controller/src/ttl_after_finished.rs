@@ -22,10 +22,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let mut tasks = Tasks::new();
     tasks.feed(&jobs, enqueue(&queue));
     let shared = Arc::new((context.clone(), jobs.store()));
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let shared = shared.clone();
-        async move { sync(&shared.0, &shared.1, key).await }
-    });
+    tasks.work_with(NAME, &queue, WORKERS, &shared, |shared, key| async move { sync(&shared.0, &shared.1, key).await });
     tasks.run(&context).await
 }
 

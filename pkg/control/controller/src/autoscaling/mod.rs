@@ -69,10 +69,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         selectors: Mutex::default(),
         kinds: Mutex::default(),
     });
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let autoscaler = autoscaler.clone();
-        async move { autoscaler.sync(key).await }
-    });
+    tasks.work_with(NAME, &queue, WORKERS, &autoscaler, |autoscaler, key| async move { autoscaler.sync(key).await });
     tasks.run(&context).await
 }
 

@@ -106,10 +106,13 @@ pub async fn run(context: Context) -> Result<(), Error> {
         }
     });
     let shared = Arc::new((context.clone(), secrets.store(), nodes.store()));
-    tasks.work(NAME, &queue, 1, move |key| {
-        let shared = shared.clone();
-        async move { sync(&shared.0, &shared.1, &shared.2, key).await }
-    });
+    tasks.work_with(
+        NAME,
+        &queue,
+        1,
+        &shared,
+        |shared, key| async move { sync(&shared.0, &shared.1, &shared.2, key).await },
+    );
     tasks.run(&context).await
 }
 

@@ -26,10 +26,7 @@ pub async fn run(context: Context, pem: String) -> Result<(), Error> {
         move |_| queue.add(())
     });
     let shared = Arc::new((context.clone(), bundles.store(), bundle(pem)));
-    tasks.work(NAME, &queue, 1, move |()| {
-        let shared = shared.clone();
-        async move { sync(&shared.0, &shared.1, &shared.2).await }
-    });
+    tasks.work_with(NAME, &queue, 1, &shared, |shared, ()| async move { sync(&shared.0, &shared.1, &shared.2).await });
     tasks.run(&context).await
 }
 

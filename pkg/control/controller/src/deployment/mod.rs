@@ -43,19 +43,9 @@ pub async fn run(context: Context) -> Result<(), Error> {
     });
     let mut tasks = Tasks::new();
     tasks.feed(&deployments, crate::skeleton::enqueue(&controller.queue));
-    tasks.feed(&sets, {
-        let c = controller.clone();
-        move |change| c.on_set(change)
-    });
-    tasks.feed(&pods, {
-        let c = controller.clone();
-        move |change| c.on_pod(change)
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key| {
-        let c = c.clone();
-        async move { c.sync(key).await }
-    });
+    tasks.feed_with(&sets, &controller, |c, change| c.on_set(change));
+    tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 

@@ -72,10 +72,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         scales: Scales::new(informers, context.client.clone()),
         context: context.clone(),
     });
-    tasks.work(NAME, &queue, 1, move |key| {
-        let controller = controller.clone();
-        async move { controller.sync(key).await }
-    });
+    tasks.work_with(NAME, &queue, 1, &controller, |c, key| async move { c.sync(key).await });
     stale::start(&mut tasks, &context, &pods);
     tasks.run(&context).await
 }

@@ -30,24 +30,21 @@ pub(super) fn start(tasks: &mut Tasks, context: &Context, pods: &Informer<SlimPo
         }
     });
     let shared = Arc::new((context.clone(), pods.store()));
-    tasks.work(NAME, &queue, 1, move |key| {
-        let shared = shared.clone();
-        async move {
-            let Some(pod) = shared.1.get_key(&key) else { return Ok(None) };
-            match left(&pod, shared.0.now()) {
-                Some(Duration::ZERO) => {}
-                wait => return Ok(wait),
-            }
-            // The UID protects a later pod of the same name.
-            let condition = json!({
-                "type": CONDITION, "status": "False", "reason": Value::Null, "message": Value::Null,
-                "lastTransitionTime": apimachinery::time::now_rfc3339(),
-            });
-            let patch = json!({ "metadata": { "uid": pod.uid }, "status": { "conditions": [condition] } });
-            let api: Api<Pod> = Api::namespaced(shared.0.client.clone(), &pod.namespace);
-            let written = api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await;
-            Ok(ignore_not_found(written).map(|()| None)?)
+    tasks.work_with(NAME, &queue, 1, &shared, |shared, key| async move {
+        let Some(pod) = shared.1.get_key(&key) else { return Ok(None) };
+        match left(&pod, shared.0.now()) {
+            Some(Duration::ZERO) => {}
+            wait => return Ok(wait),
         }
+        // The UID protects a later pod of the same name.
+        let condition = json!({
+            "type": CONDITION, "status": "False", "reason": Value::Null, "message": Value::Null,
+            "lastTransitionTime": apimachinery::time::now_rfc3339(),
+        });
+        let patch = json!({ "metadata": { "uid": pod.uid }, "status": { "conditions": [condition] } });
+        let api: Api<Pod> = Api::namespaced(shared.0.client.clone(), &pod.namespace);
+        let written = api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await;
+        Ok(ignore_not_found(written).map(|()| None)?)
     });
 }
 

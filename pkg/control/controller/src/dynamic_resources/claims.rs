@@ -72,13 +72,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
             }
         }
     });
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let c = controller.clone();
-        async move {
-            match key {
-                Key::Pod(key) => c.sync_pod(key).await,
-                Key::Claim(key) => release::sync(&c.context, &c.pods, &c.claims, key).await,
-            }
+    tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key| async move {
+        match key {
+            Key::Pod(key) => c.sync_pod(key).await,
+            Key::Claim(key) => release::sync(&c.context, &c.pods, &c.claims, key).await,
         }
     });
     tasks.run(&context).await

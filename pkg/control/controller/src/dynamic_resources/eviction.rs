@@ -63,36 +63,22 @@ pub async fn run(context: Context) -> Result<(), Error> {
         context: context.clone(),
     });
     let mut tasks = Tasks::new();
-    tasks.feed(&pods, {
-        let c = controller.clone();
-        move |change: &Change<SlimPod>| {
-            let facts = |pod: &SlimPod| (pod.uid.clone(), pod.node_name.clone(), pod.device_claims.clone());
-            let has_claims = change.latest().is_some_and(|pod| !pod.device_claims.is_empty());
-            if has_claims && change.old.as_deref().map(facts) != change.new.as_deref().map(facts) {
-                c.queue.add(Key::Pod(change.key.clone()));
-            }
+    tasks.feed_with(&pods, &controller, |c, change| {
+        let facts = |pod: &SlimPod| (pod.uid.clone(), pod.node_name.clone(), pod.device_claims.clone());
+        let has_claims = change.latest().is_some_and(|pod| !pod.device_claims.is_empty());
+        if has_claims && change.old.as_deref().map(facts) != change.new.as_deref().map(facts) {
+            c.queue.add(Key::Pod(change.key.clone()));
         }
     });
-    tasks.feed(&claims, {
-        let c = controller.clone();
-        move |change: &Change<ResourceClaim>| change.old.iter().chain(&change.new).for_each(|claim| c.add_users(claim))
+    tasks.feed_with(&claims, &controller, |c, change| {
+        change.old.iter().chain(&change.new).for_each(|claim| c.add_users(claim))
     });
-    tasks.feed(&slices, {
-        let c = controller.clone();
-        move |change| c.on_slice(change)
-    });
-    tasks.feed(&rules, {
-        let c = controller.clone();
-        move |change| c.on_rule(change)
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key| {
-        let c = c.clone();
-        async move {
-            match key {
-                Key::Pod(key) => c.sync_pod(key).await,
-                Key::Rule(name) => c.sync_rule(&name).await,
-            }
+    tasks.feed_with(&slices, &controller, |c, change| c.on_slice(change));
+    tasks.feed_with(&rules, &controller, |c, change| c.on_rule(change));
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move {
+        match key {
+            Key::Pod(key) => c.sync_pod(key).await,
+            Key::Rule(name) => c.sync_rule(&name).await,
         }
     });
     tasks.run(&context).await

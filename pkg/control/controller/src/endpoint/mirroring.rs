@@ -54,10 +54,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         let (controller, queue) = (controller.clone(), queue.clone());
         move |change| on_slice(&controller.expectations, &queue, MANAGER, change)
     });
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let controller = controller.clone();
-        async move { controller.sync(key).await }
-    });
+    tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 

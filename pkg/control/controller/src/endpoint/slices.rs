@@ -82,23 +82,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
     });
     let mut tasks = Tasks::new();
     tasks.feed(&services, crate::skeleton::enqueue(&controller.queue));
-    tasks.feed(&pods, {
-        let c = controller.clone();
-        move |change| enqueue_services(&c.services, &c.queue, change)
-    });
-    tasks.feed(&slices, {
-        let c = controller.clone();
-        move |change| on_slice(&c.expectations, &c.queue, MANAGER, change)
-    });
-    tasks.feed(&nodes, {
-        let c = controller.clone();
-        move |change| c.on_node(change)
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key| {
-        let c = c.clone();
-        async move { c.sync(key).await }
-    });
+    tasks.feed_with(&pods, &controller, |c, change| enqueue_services(&c.services, &c.queue, change));
+    tasks.feed_with(&slices, &controller, |c, change| on_slice(&c.expectations, &c.queue, MANAGER, change));
+    tasks.feed_with(&nodes, &controller, |c, change| c.on_node(change));
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 

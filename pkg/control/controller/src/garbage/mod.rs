@@ -57,10 +57,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let mut monitors = Monitors::new(context.clone(), collector.clone());
     monitors.refresh(&served);
     pods.synced().await;
-    tasks.feed(&pods, {
-        let collector = collector.clone();
-        move |change| monitor::pod_changed(&collector, change)
-    });
+    tasks.feed_with(&pods, &collector, monitor::pod_changed);
     // With a part of the graph missing, a foreground deletion could end too early.
     if tokio::time::timeout(FIRST_LISTS, monitors.synced()).await.is_err() {
         tracing::warn!("cannot list all kinds; collecting garbage without them");
@@ -72,16 +69,20 @@ pub async fn run(context: Context) -> Result<(), Error> {
             monitors.refresh(&served);
         }
     });
-    let c = collector.clone();
-    tasks.work("garbage_collector_attempt_to_delete", &collector.delete, WORKERS, move |uid| {
-        let c = c.clone();
-        async move { c.attempt_to_delete(uid).await }
-    });
-    let c = collector.clone();
-    tasks.work("garbage_collector_attempt_to_orphan", &collector.orphan, WORKERS, move |uid| {
-        let c = c.clone();
-        async move { c.attempt_to_orphan(uid).await }
-    });
+    tasks.work_with(
+        "garbage_collector_attempt_to_delete",
+        &collector.delete,
+        WORKERS,
+        &collector,
+        |c, uid| async move { c.attempt_to_delete(uid).await },
+    );
+    tasks.work_with(
+        "garbage_collector_attempt_to_orphan",
+        &collector.orphan,
+        WORKERS,
+        &collector,
+        |c, uid| async move { c.attempt_to_orphan(uid).await },
+    );
     tasks.run(&context).await
 }
 

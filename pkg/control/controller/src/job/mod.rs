@@ -51,24 +51,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
         context: context.clone(),
     });
     let mut tasks = Tasks::new();
-    tasks.feed(&jobs, {
-        let c = controller.clone();
-        move |change| c.on_job(change)
-    });
-    tasks.feed(&pods, {
-        let c = controller.clone();
-        move |change| c.on_pod(change)
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key| {
-        let c = c.clone();
-        async move { c.sync(key).await }
-    });
-    let c = controller.clone();
-    tasks.work(ORPHANS, &controller.orphans, 1, move |key| {
-        let c = c.clone();
-        async move { c.release_orphan(key).await }
-    });
+    tasks.feed_with(&jobs, &controller, |c, change| c.on_job(change));
+    tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
+    tasks.work_with(ORPHANS, &controller.orphans, 1, &controller, |c, key| async move { c.release_orphan(key).await });
     tasks.run(&context).await
 }
 

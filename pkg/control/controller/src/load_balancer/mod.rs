@@ -93,35 +93,19 @@ pub async fn run(context: Context, settings: LoadBalancerSettings) -> Result<(),
         context: context.clone(),
     });
     let mut tasks = Tasks::new();
-    tasks.feed(&services, {
-        let c = controller.clone();
-        move |change: &Change<Service>| {
-            if change.old.iter().chain(&change.new).any(|service| service.matters()) {
-                c.queue.add(());
-            }
+    tasks.feed_with(&services, &controller, |c, change| {
+        if change.old.iter().chain(&change.new).any(|service| service.matters()) {
+            c.queue.add(());
         }
     });
-    tasks.feed(&ingresses, {
-        let c = controller.clone();
-        move |_| c.queue.add(())
-    });
-    tasks.feed(&nodes, {
-        let c = controller.clone();
-        move |change: &Change<Node>| {
-            if change.old.as_deref().map(Host::new) != change.new.as_deref().map(Host::new) {
-                c.queue.add(());
-            }
+    tasks.feed_with(&ingresses, &controller, |c, _| c.queue.add(()));
+    tasks.feed_with(&nodes, &controller, |c, change| {
+        if change.old.as_deref().map(Host::new) != change.new.as_deref().map(Host::new) {
+            c.queue.add(());
         }
     });
-    tasks.feed(&slices, {
-        let c = controller.clone();
-        move |change| c.on_slice(change)
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, 1, move |()| {
-        let c = c.clone();
-        async move { c.sync().await }
-    });
+    tasks.feed_with(&slices, &controller, |c, change| c.on_slice(change));
+    tasks.work_with(NAME, &controller.queue, 1, &controller, |c, ()| async move { c.sync().await });
     tasks.run(&context).await
 }
 

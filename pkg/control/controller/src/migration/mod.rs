@@ -61,10 +61,13 @@ pub async fn run(context: Context) -> Result<(), Error> {
         migrations: Api::all(context.client.clone()),
         pace: Pace::default(),
     });
-    tasks.work(NAME, &queue, WORKERS, move |resource: GroupResource| {
-        let controller = controller.clone();
-        async move { controller.sync(&resource).await }
-    });
+    tasks.work_with(
+        NAME,
+        &queue,
+        WORKERS,
+        &controller,
+        |c, resource: GroupResource| async move { c.sync(&resource).await },
+    );
     tasks.run(&context).await
 }
 

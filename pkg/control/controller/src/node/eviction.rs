@@ -75,10 +75,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         started: Instant::now(),
         context: context.clone(),
     });
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let controller = controller.clone();
-        async move { controller.sync(key).await }
-    });
+    tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 

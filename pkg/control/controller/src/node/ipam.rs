@@ -116,12 +116,9 @@ pub async fn run(context: Context, cluster_cidr: PerFamily<IpNet>) -> Result<(),
         }
     });
     let shared = Arc::new((context.clone(), nodes.store(), ranges, queue.clone()));
-    tasks.work(NAME, &queue, 1, move |key: ObjectKey| {
-        let shared = shared.clone();
-        async move {
-            let (context, store, ranges, queue) = &*shared;
-            sync(context, store, ranges, queue, &key.name).await
-        }
+    tasks.work_with(NAME, &queue, 1, &shared, |shared, key: ObjectKey| async move {
+        let (context, store, ranges, queue) = &*shared;
+        sync(context, store, ranges, queue, &key.name).await
     });
     tasks.run(&context).await
 }

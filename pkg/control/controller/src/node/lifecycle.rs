@@ -64,25 +64,17 @@ pub async fn run(context: Context, grace: Duration) -> Result<(), Error> {
     });
     let mut tasks = Tasks::new();
     tasks.spawn(controller.clone().pulse());
-    tasks.feed(&nodes, {
-        let c = controller.clone();
-        move |change| {
-            c.on_node(change);
-            c.on_loss(change);
+    tasks.feed_with(&nodes, &controller, |c, change| {
+        c.on_node(change);
+        c.on_loss(change);
+    });
+    tasks.feed_with(&leases, &controller, |c, change| {
+        if is_renewal(change) {
+            c.heard_of(&change.key.name);
         }
     });
-    tasks.feed(&leases, {
-        let c = controller.clone();
-        move |change: &Change<Lease>| {
-            if is_renewal(change) {
-                c.heard_of(&change.key.name);
-            }
-        }
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key: ObjectKey| {
-        let c = c.clone();
-        async move { c.sync(&key.name).await }
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key: ObjectKey| async move {
+        c.sync(&key.name).await
     });
     tasks.run(&context).await
 }

@@ -108,10 +108,7 @@ pub(crate) async fn run(context: Context, forecast: Arc<dyn Forecast>) -> Result
     });
     let controller =
         Arc::new(Controller { nodes: nodes.store(), forecast, said: Mutex::default(), context: context.clone() });
-    tasks.work(NAME, &queue, 1, move |()| {
-        let controller = controller.clone();
-        async move { controller.sync().await }
-    });
+    tasks.work_with(NAME, &queue, 1, &controller, |c, ()| async move { c.sync().await });
     tasks.run(&context).await
 }
 

@@ -39,12 +39,9 @@ pub async fn run(context: Context) -> Result<(), Error> {
         }
     });
     let shared = Arc::new((context.clone(), nodes.store(), step));
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let shared = shared.clone();
-        async move {
-            let step = *shared.2.lock();
-            sync(&shared.0, &shared.1, step, &key.name).await
-        }
+    tasks.work_with(NAME, &queue, WORKERS, &shared, |shared, key| async move {
+        let step = *shared.2.lock();
+        sync(&shared.0, &shared.1, step, &key.name).await
     });
     tasks.run(&context).await
 }

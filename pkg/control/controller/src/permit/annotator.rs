@@ -86,17 +86,11 @@ pub async fn run(context: Context) -> Result<(), Error> {
         cron_jobs: workloads.follow().await,
         context: context.clone(),
     });
-    tasks.feed(&pods, {
-        let annotator = annotator.clone();
-        move |change| annotator.on_pod(change)
-    });
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let annotator = annotator.clone();
-        async move {
-            match key {
-                Key::Annotation(key) => annotator.sync_annotation(&key).await,
-                Key::Answer(key) => annotator.check_answer(&key),
-            }
+    tasks.feed_with(&pods, &annotator, |annotator, change| annotator.on_pod(change));
+    tasks.work_with(NAME, &queue, WORKERS, &annotator, |annotator, key| async move {
+        match key {
+            Key::Annotation(key) => annotator.sync_annotation(&key).await,
+            Key::Answer(key) => annotator.check_answer(&key),
         }
     });
     tasks.run(&context).await

@@ -61,10 +61,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         started: Instant::now(),
         context: context.clone(),
     });
-    tasks.work(NAME, &queue, WORKERS, move |key: ObjectKey| {
-        let controller = controller.clone();
-        async move { controller.sync(&key.name).await }
-    });
+    tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key: ObjectKey| async move { c.sync(&key.name).await });
     tasks.run(&context).await
 }
 

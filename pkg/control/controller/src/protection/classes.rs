@@ -35,9 +35,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
         move |change: &Change<Volume>| released(&queue, change, named_by_volume)
     });
     let shared = Arc::new((context.clone(), classes.store()));
-    tasks.work(NAME, &queue, 1, move |key: ObjectKey| {
-        let shared = shared.clone();
-        async move { sync(&shared.0, &shared.1, &key.name).await }
+    tasks.work_with(NAME, &queue, 1, &shared, |shared, key: ObjectKey| async move {
+        sync(&shared.0, &shared.1, &key.name).await
     });
     tasks.run(&context).await
 }

@@ -82,10 +82,13 @@ pub async fn claims(context: Context) -> Result<(), Error> {
         }
     });
     let shared = Arc::new((context.clone(), claims.store()));
-    tasks.work(CLAIMS, &queue, 2, move |key| {
-        let shared = shared.clone();
-        async move { sync_claim(&shared.0, &shared.1, key).await }
-    });
+    tasks.work_with(
+        CLAIMS,
+        &queue,
+        2,
+        &shared,
+        |shared, key| async move { sync_claim(&shared.0, &shared.1, key).await },
+    );
     tasks.run(&context).await
 }
 
@@ -130,9 +133,8 @@ pub async fn volumes(context: Context) -> Result<(), Error> {
     let mut tasks = Tasks::new();
     tasks.feed(&volumes, enqueue(&queue));
     let shared = Arc::new((context.clone(), volumes.store()));
-    tasks.work(VOLUMES, &queue, 1, move |key: ObjectKey| {
-        let shared = shared.clone();
-        async move { sync_volume(&shared.0, &shared.1, &key.name).await }
+    tasks.work_with(VOLUMES, &queue, 1, &shared, |shared, key: ObjectKey| async move {
+        sync_volume(&shared.0, &shared.1, &key.name).await
     });
     tasks.run(&context).await
 }

@@ -61,19 +61,9 @@ pub async fn run<K: ReplicaKind>(context: Context, spare_pods: Option<SparePods>
         spares,
         context: context.clone(),
     });
-    tasks.feed(&sets, {
-        let c = controller.clone();
-        move |change| c.on_set(change)
-    });
-    tasks.feed(&pods, {
-        let c = controller.clone();
-        move |change| c.on_pod(change)
-    });
-    let c = controller.clone();
-    tasks.work(K::QUEUE, &controller.queue, WORKERS, move |key| {
-        let c = c.clone();
-        async move { c.sync(key).await }
-    });
+    tasks.feed_with(&sets, &controller, |c, change| c.on_set(change));
+    tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
+    tasks.work_with(K::QUEUE, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 

@@ -70,19 +70,9 @@ pub async fn run(context: Context) -> Result<(), Error> {
     });
     let mut tasks = Tasks::new();
     tasks.feed(&sets, skeleton::enqueue(&controller.queue));
-    tasks.feed(&pods, {
-        let c = controller.clone();
-        move |change| c.on_pod(change)
-    });
-    tasks.feed(&claims, {
-        let c = controller.clone();
-        move |change| c.on_claim(change)
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key| {
-        let c = c.clone();
-        async move { c.sync(key).await }
-    });
+    tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
+    tasks.feed_with(&claims, &controller, |c, change| c.on_claim(change));
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 

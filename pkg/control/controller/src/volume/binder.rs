@@ -80,11 +80,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed(&classes, move |change| b.queue.add(Key::Class(change.key.name.clone())));
     let b = binder.clone();
     tasks.feed(&pods, move |change| b.on_pod(change));
-    let b = binder.clone();
-    tasks.work(NAME, &binder.queue, WORKERS, move |key| {
-        let b = b.clone();
-        async move { b.sync(key).await }
-    });
+    tasks.work_with(NAME, &binder.queue, WORKERS, &binder, |b, key| async move { b.sync(key).await });
     tasks.run(&context).await
 }
 

@@ -47,9 +47,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
         }
     });
     let shared = Arc::new((context.clone(), pods.store(), claims.store()));
-    tasks.work(NAME, &queue, WORKERS, move |key| {
-        let shared = shared.clone();
-        async move { sync(&shared.0, &shared.1, &shared.2, key).await }
+    tasks.work_with(NAME, &queue, WORKERS, &shared, |shared, key| async move {
+        sync(&shared.0, &shared.1, &shared.2, key).await
     });
     tasks.run(&context).await
 }

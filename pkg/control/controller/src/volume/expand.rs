@@ -24,16 +24,13 @@ pub async fn run(context: Context) -> Result<(), Error> {
         }
     });
     let shared = Arc::new((context.clone(), claims.store()));
-    tasks.work(NAME, &queue, 1, move |key| {
-        let shared = shared.clone();
-        async move {
-            let (context, claims) = &*shared;
-            if let Some(claim) = claims.get_key(&key).filter(|claim| lacks_room(claim)) {
-                let text = "waiting for an external controller to expand this PVC";
-                context.recorder.event(&claim.reference(), EventType::Normal, "ExternalExpanding", text);
-            }
-            SyncResult::Ok(None)
+    tasks.work_with(NAME, &queue, 1, &shared, |shared, key| async move {
+        let (context, claims) = &*shared;
+        if let Some(claim) = claims.get_key(&key).filter(|claim| lacks_room(claim)) {
+            let text = "waiting for an external controller to expand this PVC";
+            context.recorder.event(&claim.reference(), EventType::Normal, "ExternalExpanding", text);
         }
+        SyncResult::Ok(None)
     });
     tasks.run(&context).await
 }

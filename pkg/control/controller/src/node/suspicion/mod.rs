@@ -43,18 +43,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
         context: context.clone(),
     });
     let mut tasks = Tasks::new();
-    tasks.feed(&nodes, {
-        let c = controller.clone();
-        move |change| c.on_node(change)
-    });
-    tasks.feed(&leases, {
-        let c = controller.clone();
-        move |change| c.on_lease(change)
-    });
-    let c = controller.clone();
-    tasks.work(NAME, &controller.queue, WORKERS, move |key: ObjectKey| {
-        let c = c.clone();
-        async move { c.sync(&key.name).await }
+    tasks.feed_with(&nodes, &controller, |c, change| c.on_node(change));
+    tasks.feed_with(&leases, &controller, |c, change| c.on_lease(change));
+    tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key: ObjectKey| async move {
+        c.sync(&key.name).await
     });
     tasks.run(&context).await
 }

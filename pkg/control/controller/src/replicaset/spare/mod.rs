@@ -82,18 +82,9 @@ impl Spares {
             namespaces: namespaces.store(),
             held_back: Mutex::default(),
         });
-        tasks.feed(&nodes, {
-            let spares = spares.clone();
-            move |change| spares.on_node(change)
-        });
-        tasks.feed(&deployments, {
-            let spares = spares.clone();
-            move |change| spares.on_wish(change, &change.key.namespace)
-        });
-        tasks.feed(&namespaces, {
-            let spares = spares.clone();
-            move |change| spares.on_wish(change, &change.key.name)
-        });
+        tasks.feed_with(&nodes, &spares, |spares, change| spares.on_node(change));
+        tasks.feed_with(&deployments, &spares, |spares, change| spares.on_wish(change, &change.key.namespace));
+        tasks.feed_with(&namespaces, &spares, |spares, change| spares.on_wish(change, &change.key.name));
         spares
     }
 

@@ -115,13 +115,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let a = attacher.clone();
     tasks.feed(&attachments, move |change| a.on_attachment(change));
     let a = attacher.clone();
-    tasks.work(NAME, &attacher.queue, WORKERS, move |key| {
-        let a = a.clone();
-        async move {
-            match key {
-                Key::Volume(name) => a.sync_volume(&name).await,
-                Key::Node(name) => a.sync_node(&name).await,
-            }
+    tasks.work_with(NAME, &attacher.queue, WORKERS, &a, |a, key| async move {
+        match key {
+            Key::Volume(name) => a.sync_volume(&name).await,
+            Key::Node(name) => a.sync_node(&name).await,
         }
     });
     tasks.run(&context).await

@@ -119,11 +119,7 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
     });
     let p = provisioner.clone();
     tasks.feed(&nodes, move |change| p.on_node(change));
-    let p = provisioner.clone();
-    tasks.work(NAME, &provisioner.queue, WORKERS, move |key| {
-        let p = p.clone();
-        async move { p.sync(key).await }
-    });
+    tasks.work_with(NAME, &provisioner.queue, WORKERS, &provisioner, |p, key| async move { p.sync(key).await });
     tasks.run(&context).await
 }
 
