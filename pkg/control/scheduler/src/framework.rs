@@ -44,6 +44,12 @@ impl Reason {
 #[derive(Clone, Debug)]
 pub struct Rejection(pub String);
 
+impl<E: std::error::Error> From<E> for Rejection {
+    fn from(error: E) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// A rule about where a pod may or should run.
 pub trait Plugin: Send + Sync {
     fn name(&self) -> &'static str;

@@ -150,7 +150,7 @@ impl Driver {
                 true
             }
             Err(why) => {
-                tracing::debug!(pod = %key, why, "devices are no longer available");
+                tracing::debug!(pod = %key, %why, "devices are no longer available");
                 self.queue.failed(key, Wakes::BACKOFF, Instant::now());
                 false
             }

@@ -101,31 +101,47 @@ fn conditions<'a>(claim: &'a ResourceClaim, result: &DeviceRequestAllocationResu
     device.and_then(|device| device.conditions.as_deref()).unwrap_or_default()
 }
 
+/// Why a pod cannot have its claims now, in upstream's words.
+#[derive(Debug, thiserror::Error)]
+pub enum ResourceClaimError {
+    #[error("Pod {}/{}: ResourceClaim not created yet", pod.namespace, pod.name)]
+    NotCreated { pod: ObjectKey },
+    #[error("could not find ResourceClaim {:?}", .0.to_string())]
+    NotFound(ObjectKey),
+    #[error("resourceclaim {:?} is being deleted", .0.name)]
+    Deleting(ObjectKey),
+    #[error("ResourceClaim {claim} was not created for Pod {}/{} (Pod is not owner)", pod.namespace, pod.name)]
+    NotOwned { claim: ObjectKey, pod: ObjectKey },
+    #[error("resource claim {0} is in the process of being allocated")]
+    BeingAllocated(ObjectKey),
+    #[error(transparent)]
+    Plan(#[from] device_allocation::PlanError),
+    #[error("{0}")]
+    Allocation(device_allocation::Failure),
+}
+
 impl Known {
-    /// The claim, if the pod may use it. Otherwise returns the reason in upstream's words.
-    fn usable(&self, pod: &Pod, key: &ObjectKey, is_created: bool) -> Result<Arc<ResourceClaim>, String> {
-        let claim =
-            self.claims.get(key).ok_or_else(|| format!("could not find ResourceClaim {:?}", key.to_string()))?;
+    /// The claim, if the pod may use it.
+    fn usable(&self, pod: &Pod, key: &ObjectKey, is_created: bool) -> Result<Arc<ResourceClaim>, ResourceClaimError> {
+        let claim = self.claims.get(key).ok_or_else(|| ResourceClaimError::NotFound(key.clone()))?;
         if claim.metadata.deletion_timestamp.is_some() {
-            return Err(format!("resourceclaim {:?} is being deleted", key.name));
+            return Err(ResourceClaimError::Deleting(key.clone()));
         }
         if is_created && !is_owned_by(claim, pod) {
-            let (namespace, name) = (&pod.metadata.namespace, &pod.metadata.name);
-            return Err(format!("ResourceClaim {key} was not created for Pod {namespace}/{name} (Pod is not owner)"));
+            return Err(ResourceClaimError::NotOwned { claim: key.clone(), pod: ObjectKey::of(pod) });
         }
         if allocation(claim).is_none() && self.pending.contains_key(key) {
-            return Err(format!("resource claim {key} is in the process of being allocated"));
+            return Err(ResourceClaimError::BeingAllocated(key.clone()));
         }
         Ok(claim.clone())
     }
 
     /// The claims of a pod, or the reason why it has to wait.
-    pub fn claims_of(&self, pod: &Pod) -> Result<Claims, String> {
+    pub fn claims_of(&self, pod: &Pod) -> Result<Claims, ResourceClaimError> {
         let mut claims = Claims::default();
         for reference in pod.resource_claims() {
             let Some((key, is_created)) = reference else {
-                let (namespace, name) = (&pod.metadata.namespace, &pod.metadata.name);
-                return Err(format!("Pod {namespace}/{name}: ResourceClaim not created yet"));
+                return Err(ResourceClaimError::NotCreated { pod: ObjectKey::of(pod) });
             };
             let claim = self.usable(pod, &key, is_created)?;
             let list = if allocation(&claim).is_some() { &mut claims.allocated } else { &mut claims.open };

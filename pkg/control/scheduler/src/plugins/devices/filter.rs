@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::node_selector::NodeSelector;
-use device_allocation::{Failure, Plan, Steps};
+use device_allocation::{Failure, Plan, PlanError, Steps};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 
 use super::claims::{allocation, is_lost, is_usable_on, nodes};
@@ -50,7 +50,7 @@ impl Plugin for DynamicResources {
             return Ok(None);
         }
         let known = self.devices.0.read();
-        let claims = known.claims_of(pod).map_err(Rejection)?;
+        let claims = known.claims_of(pod)?;
         let extended = known.claimable(pod).next().map(|_| (pod.clone(), claims.open.clone()));
         let key = extended.as_ref().map(|_| super::extended::key(pod));
         if let Some(key) = key.filter(|key| known.claims.contains_key(key) || known.pending.contains_key(key)) {
@@ -58,7 +58,7 @@ impl Plugin for DynamicResources {
                 "waiting for the removal of ResourceClaim {key}, which an earlier attempt created"
             )));
         }
-        let plan = (!claims.open.is_empty()).then(|| known.plan(claims.open)).transpose().map_err(Rejection)?;
+        let plan = (!claims.open.is_empty()).then(|| known.plan(claims.open)).transpose()?;
         let places = claims.allocated.iter().filter_map(|claim| nodes(allocation(claim)?)).collect();
         let is_lost = claims.allocated.iter().any(|claim| is_lost(claim, self.binding_timeout));
         let steps = Cell::new(STEPS_PER_POD);
@@ -90,7 +90,7 @@ impl Filter for Needs {
             let own = known.extended(pod, node)?.claim;
             Some(known.plan(open.iter().cloned().chain([own]).collect()))
         });
-        let with_extended = with_extended.transpose().map_err(Reason::fatal)?;
+        let with_extended = with_extended.transpose().map_err(|error| Reason::fatal(error.to_string()))?;
         let Some(plan) = with_extended.as_ref().or(self.plan.as_ref()) else { return Ok(()) };
         let all = self.steps.get();
         let mut steps = Steps(all.min(STEPS_PER_NODE));
@@ -110,7 +110,7 @@ pub fn view(node: &Node) -> device_allocation::Node<'_> {
 }
 
 impl Known {
-    pub fn plan(&self, claims: Vec<Arc<ResourceClaim>>) -> Result<Plan, String> {
-        Plan::new(claims, |name| self.classes.get(name).cloned(), &self.expressions).map_err(|error| error.to_string())
+    pub fn plan(&self, claims: Vec<Arc<ResourceClaim>>) -> Result<Plan, PlanError> {
+        Plan::new(claims, |name| self.classes.get(name).cloned(), &self.expressions)
     }
 }

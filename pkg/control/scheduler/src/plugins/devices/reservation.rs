@@ -7,7 +7,7 @@ use client::ObjectKey;
 use device_allocation::Steps;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 
-use super::claims::{allocation, is_lost, is_usable_on, nodes, readiness, uid, users};
+use super::claims::{ResourceClaimError, allocation, is_lost, is_usable_on, nodes, readiness, uid, users};
 use super::extended::Extended;
 use super::filter::{STEPS_PER_NODE, view};
 use super::{Devices, Pending, Readiness};
@@ -46,7 +46,7 @@ impl Allotment {
 
 impl Devices {
     /// Chooses devices on the pod's node. From now on, they are nobody else's.
-    pub(crate) fn reserve(&self, pod: &Pod, node: &Node) -> Result<Allotment, String> {
+    pub(crate) fn reserve(&self, pod: &Pod, node: &Node) -> Result<Allotment, ResourceClaimError> {
         let known = &mut *self.0.write();
         let mut claims = known.claims_of(pod)?;
         let extended = known.extended(pod, node);
@@ -58,7 +58,7 @@ impl Devices {
             let plan = known.plan(claims.open)?;
             let mut steps = Steps(STEPS_PER_NODE);
             let found = plan.allocate(&known.inventory, &known.usage, view(node), &mut steps);
-            let found = found.map_err(|failure| failure.to_string())?;
+            let found = found.map_err(ResourceClaimError::Allocation)?;
             for (claim, allocation) in plan.claims().iter().zip(found) {
                 known.usage.add(&allocation);
                 let pending = Pending { uid: uid(claim).to_owned(), allocation: allocation.clone(), written: None };
