@@ -182,7 +182,7 @@ impl Enforcer {
             }
             Event::Server(change) => {
                 if let Some(old) = &change.old {
-                    self.state.set_listed(&Pod::of_gateway(&old).metadata.uid, None);
+                    self.state.set_listed(&Pod::of_gateway(old).metadata.uid, None);
                 }
                 if let Some(pod) =
                     peers.servers.informer.store().get_key(&change.key).map(|node| Pod::of_gateway(&node))

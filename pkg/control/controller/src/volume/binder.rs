@@ -72,14 +72,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
     // If a claim were synced before its volume is known, it would be reported as lost.
     binder.view.lock().know(volumes.store().list());
     let mut tasks = Tasks::new();
-    let b = binder.clone();
-    tasks.feed(&volumes, move |change| b.on_volume(change));
-    let b = binder.clone();
-    tasks.feed(&claims, move |change| b.on_claim(change));
-    let b = binder.clone();
-    tasks.feed(&classes, move |change| b.queue.add(Key::Class(change.key.name.clone())));
-    let b = binder.clone();
-    tasks.feed(&pods, move |change| b.on_pod(change));
+    tasks.feed_with(&volumes, &binder, |b, change| b.on_volume(change));
+    tasks.feed_with(&claims, &binder, |b, change| b.on_claim(change));
+    tasks.feed_with(&classes, &binder, |b, change| b.queue.add(Key::Class(change.key.name.clone())));
+    tasks.feed_with(&pods, &binder, |b, change| b.on_pod(change));
     tasks.work_with(NAME, &binder.queue, WORKERS, &binder, |b, key| async move { b.sync(key).await });
     tasks.run(&context).await
 }

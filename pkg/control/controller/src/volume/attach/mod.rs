@@ -102,20 +102,13 @@ pub async fn run(context: Context) -> Result<(), Error> {
         context: context.clone(),
     });
     let mut tasks = Tasks::new();
-    let a = attacher.clone();
-    tasks.feed(&volumes, move |change| a.on_volume(change));
-    let a = attacher.clone();
-    tasks.feed(&claims, move |change| a.on_claim(change));
-    let a = attacher.clone();
-    tasks.feed(&pods, move |change| a.on_pod(change));
-    let a = attacher.clone();
-    tasks.feed(&drivers, move |change| a.on_driver(&change.key.name));
-    let a = attacher.clone();
-    tasks.feed(&nodes, move |change| a.on_node(change));
-    let a = attacher.clone();
-    tasks.feed(&attachments, move |change| a.on_attachment(change));
-    let a = attacher.clone();
-    tasks.work_with(NAME, &attacher.queue, WORKERS, &a, |a, key| async move {
+    tasks.feed_with(&volumes, &attacher, |a, change| a.on_volume(change));
+    tasks.feed_with(&claims, &attacher, |a, change| a.on_claim(change));
+    tasks.feed_with(&pods, &attacher, |a, change| a.on_pod(change));
+    tasks.feed_with(&drivers, &attacher, |a, change| a.on_driver(&change.key.name));
+    tasks.feed_with(&nodes, &attacher, |a, change| a.on_node(change));
+    tasks.feed_with(&attachments, &attacher, |a, change| a.on_attachment(change));
+    tasks.work_with(NAME, &attacher.queue, WORKERS, &attacher, |a, key| async move {
         match key {
             Key::Volume(name) => a.sync_volume(&name).await,
             Key::Node(name) => a.sync_node(&name).await,

@@ -106,8 +106,7 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
         context: context.clone(),
     });
     let mut tasks = Tasks::new();
-    let p = provisioner.clone();
-    tasks.feed(&settings, move |change| p.on_settings(change));
+    tasks.feed_with(&settings, &provisioner, |p, change| p.on_settings(change));
     let p = provisioner.clone();
     tasks.feed(&claims, move |change: &Change<Claim>| p.on_claim(change.new.as_deref()));
     let p = provisioner.clone();
@@ -117,8 +116,7 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
         }
         p.on_volume(change.new.as_deref());
     });
-    let p = provisioner.clone();
-    tasks.feed(&nodes, move |change| p.on_node(change));
+    tasks.feed_with(&nodes, &provisioner, |p, change| p.on_node(change));
     tasks.work_with(NAME, &provisioner.queue, WORKERS, &provisioner, |p, key| async move { p.sync(key).await });
     tasks.run(&context).await
 }
