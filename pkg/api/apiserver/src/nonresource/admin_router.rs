@@ -10,16 +10,14 @@ use axum::Router;
 use axum::body::Body;
 use axum::response::IntoResponse;
 use axum::routing::MethodRouter;
-use http::header::CONTENT_LENGTH;
 use http::{Method, Request, StatusCode, Uri};
-use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tower::ServiceExt as _;
 
-use crate::http::body::{RequestBody, ResponseBody};
+use super::routes;
+use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
 use crate::state::{Context, State, method_not_allowed};
 
@@ -82,20 +80,9 @@ impl AdminRouter {
         if context.parts.method == Method::HEAD {
             return Err(method_not_allowed());
         }
-        let mut request = Request::from_parts(context.parts.clone(), body);
+        let mut request = Request::from_parts(context.parts.clone(), Body::new(body));
         request.extensions_mut().insert(AdminCall { api, server: context.server.clone(), user: context.user.clone() });
-        let Ok(response) = self.router.clone().oneshot(request).await;
-        let (mut parts, body) = response.into_parts();
-        if let Some(error) = parts.extensions.remove::<ApiError>() {
-            return Err(error);
-        }
-        // The pipeline may compress a complete body.
-        parts.headers.remove(CONTENT_LENGTH);
-        let body = match body.size_hint().exact() {
-            Some(_) => ResponseBody::full(body.collect().await.map_err(ApiError::internal)?.to_bytes()),
-            None => ResponseBody::foreign(body),
-        };
-        Ok(Response::from_parts(parts, body))
+        routes::call(&self.router, request).await
     }
 }
 

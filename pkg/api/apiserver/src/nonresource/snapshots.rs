@@ -37,7 +37,7 @@ pub fn is_path(path: &str) -> bool {
     ROUTER.has(path)
 }
 
-pub async fn serve(context: &Context<'_>, _path: &str, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
     Box::pin(ROUTER.serve(context, context.server.config.snapshots.clone(), body)).await
 }
 

@@ -23,10 +23,10 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
     }
     let path = context.info.path;
     if joining::is_path(path) {
-        return joining::serve(context, path, body).await;
+        return joining::serve(context, body).await;
     }
     if snapshots::is_path(path) {
-        return snapshots::serve(context, path, body).await;
+        return snapshots::serve(context, body).await;
     }
     if !matches!(context.parts.method, Method::GET | Method::HEAD) {
         return Err(method_not_allowed());
