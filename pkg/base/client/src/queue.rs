@@ -7,6 +7,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::backoff::exponential_delay;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -126,7 +127,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
             *failures - 1
         };
         self.inner.metrics.retries.inc();
-        let delay = BACKOFF_MIN.saturating_mul(1 << failures.min(20)).min(BACKOFF_MAX);
+        let delay = exponential_delay(BACKOFF_MIN, BACKOFF_MAX, failures);
         self.add_after(key, delay);
     }
 

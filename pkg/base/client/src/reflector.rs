@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use component_base::Shutdown;
+use component_base::backoff::Backoff;
 use http::{Request, header};
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -110,7 +111,7 @@ pub async fn run<T: DeserializeOwned + Send + 'static>(
 /// Like [`run`], for objects of any type.
 pub(crate) async fn follow(client: Client, source: Source, mut sink: Receiver, shutdown: Shutdown) {
     let reflect = async {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             let failure = reflect(&client, &source, &mut *sink, &mut backoff).await;
             match &failure {
@@ -124,7 +125,7 @@ pub(crate) async fn follow(client: Client, source: Source, mut sink: Receiver, s
                 }
                 failure => failure.log(&source.path),
             }
-            backoff.wait(&failure).await;
+            tokio::time::sleep(delay_after(&failure, &mut backoff)).await;
         }
     };
     shutdown.race(reflect).await;
@@ -151,7 +152,7 @@ async fn reflect(client: &Client, source: &Source, sink: &mut dyn Receive, backo
             Err(failure) => failure,
         };
         tracing::debug!(path = source.path, error = %failure, "watch ended, watching again");
-        backoff.wait(&failure).await;
+        tokio::time::sleep(delay_after(&failure, backoff)).await;
     }
 }
 
@@ -318,27 +319,8 @@ fn apply_unusual(line: &str, revision: &mut String, sink: &mut dyn Receive) -> R
     parsed.map_err(|source| Failure::Parse { what: "the object of a watch event", source })
 }
 
-/// Delays that double. Each is random, between half and all of its nominal length.
-#[derive(Default)]
-struct Backoff {
-    /// The nominal length of the last delay.
-    last: Duration,
-}
-
-impl Backoff {
-    fn reset(&mut self) {
-        self.last = Duration::ZERO;
-    }
-
-    fn next(&mut self, failure: &Failure) -> Duration {
-        let max = if failure.is_outage() { OUTAGE_BACKOFF_MAX } else { BACKOFF_MAX };
-        self.last = (self.last * 2).clamp(BACKOFF_MIN, max);
-        self.last.mul_f64(rand::rng().random_range(0.5..1.0))
-    }
-
-    async fn wait(&mut self, failure: &Failure) {
-        tokio::time::sleep(self.next(failure)).await;
-    }
+fn delay_after(failure: &Failure, backoff: &mut Backoff) -> Duration {
+    backoff.next_delay_up_to(if failure.is_outage() { OUTAGE_BACKOFF_MAX } else { BACKOFF_MAX })
 }
 
 #[cfg(test)]
@@ -393,11 +375,11 @@ mod tests {
 
     #[test]
     fn backoff_grows_and_stays_bounded() {
-        let mut backoff = Backoff::default();
-        let waits: Vec<_> = (0..40).map(|_| backoff.next(&Failure::TooLarge)).collect();
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+        let waits: Vec<_> = (0..40).map(|_| delay_after(&Failure::TooLarge, &mut backoff)).collect();
         assert!(waits[0] >= BACKOFF_MIN / 2 && waits[0] <= BACKOFF_MIN);
         assert!(waits.iter().all(|wait| *wait <= BACKOFF_MAX));
         assert!(*waits.last().unwrap() >= BACKOFF_MAX / 2);
-        assert!(backoff.next(&status_failure(503, b"")) <= OUTAGE_BACKOFF_MAX);
+        assert!(delay_after(&status_failure(503, b""), &mut backoff) <= OUTAGE_BACKOFF_MAX);
     }
 }

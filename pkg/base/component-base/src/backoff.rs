@@ -17,19 +17,26 @@ pub fn jittered(delay: Duration) -> Duration {
 pub struct Backoff {
     first: Duration,
     max: Duration,
+    /// The last delay, before its jitter.
+    last: Duration,
     failures: u32,
 }
 
 impl Backoff {
     pub const fn new(first: Duration, max: Duration) -> Self {
-        Self { first, max, failures: 0 }
+        Self { first, max, last: Duration::ZERO, failures: 0 }
     }
 
     /// Counts a failure, and returns the delay before the next attempt.
     pub fn next_delay(&mut self) -> Duration {
-        let delay = exponential_delay(self.first, self.max, self.failures);
+        self.next_delay_up_to(self.max)
+    }
+
+    /// The same for a kind of failure with its own limit. Later delays grow from this one.
+    pub fn next_delay_up_to(&mut self, max: Duration) -> Duration {
+        self.last = self.last.saturating_mul(2).max(self.first).min(max);
         self.failures = self.failures.saturating_add(1);
-        jittered(delay)
+        jittered(self.last)
     }
 
     /// Counts a failure, and sleeps until the next attempt.
@@ -43,7 +50,7 @@ impl Backoff {
     }
 
     pub fn reset(&mut self) {
-        self.failures = 0;
+        *self = Self::new(self.first, self.max);
     }
 }
 

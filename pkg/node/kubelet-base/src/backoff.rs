@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use component_base::backoff::exponential_delay;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
@@ -46,7 +47,7 @@ impl Backoff {
     pub fn next(&self, key: &str, now: Timestamp) {
         let mut entries = self.entries.lock();
         let delay = match entries.get(key) {
-            Some(entry) if !self.expired(entry, now) => (entry.delay * 2).min(self.longest),
+            Some(entry) if !self.expired(entry, now) => exponential_delay(entry.delay, self.longest, 1),
             _ => self.first,
         };
         entries.insert(key.to_owned(), Entry { delay, updated: now });

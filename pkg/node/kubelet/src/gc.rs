@@ -25,7 +25,7 @@ const DEAD_KEPT: usize = 1;
 pub async fn remove_first_orphans(kubelet: &Arc<Kubelet>) {
     let mut wait = Duration::from_secs(5);
     while kubelet.shutdown.race(tokio::time::sleep(wait)).await.is_some() && !remove_orphans(kubelet).await {
-        wait = (wait * 2).min(Duration::from_secs(10));
+        wait = Duration::from_secs(10);
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::backoff::Backoff;
 use component_base::watcher::{FolderWatcher, WatchFlags};
 use csi::registration::registration_client::RegistrationClient;
 use csi::registration::{InfoRequest, PluginInfo, RegistrationStatus};
@@ -124,14 +125,13 @@ async fn forget(kubelet: &Arc<Kubelet>, socket: &Path, made_anew: bool) {
 }
 
 async fn register_until_done(kubelet: Arc<Kubelet>, socket: PathBuf) {
-    let mut wait = RETRY;
+    let mut backoff = Backoff::new(RETRY, RETRY_MAX);
     let registered = loop {
         match register(&kubelet, &socket).await {
             Ok(registered) => break registered,
             Err(error) => warn_once!(&socket, error, socket = %socket.display(), "cannot register plugin, retrying"),
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(RETRY_MAX);
+        backoff.wait().await;
     };
     match registered {
         Some((name, Some(plugin))) => claims::follow(&kubelet.claims, |pod| kubelet.notify(pod), &name, &plugin).await,

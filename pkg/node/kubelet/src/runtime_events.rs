@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::backoff::Backoff;
 use cri::{EventKind, RuntimeService, v1};
 use futures::StreamExt as _;
 use kubelet_base::warn_once;
@@ -86,10 +87,9 @@ async fn deliver(kubelet: &Kubelet, event: &cri::Event) {
 /// Waits until the runtime itself shows the exit. A short-lived container may exit before its start is recorded.
 async fn settle(runtime: &dyn RuntimeService, id: &str) {
     let started = tokio::time::Instant::now();
-    let mut wait = SETTLE_FIRST;
+    let mut backoff = Backoff::new(SETTLE_FIRST, SETTLE_STEP_MAX);
     while started.elapsed() < SETTLE_MAX && !has_ended(runtime, id).await {
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(SETTLE_STEP_MAX);
+        backoff.wait().await;
     }
 }
 

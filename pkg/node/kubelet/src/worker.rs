@@ -21,6 +21,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use component_base::backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubelet_base::objects::Objects;
@@ -88,7 +89,7 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
         failure: None,
         admitted: false,
         wake_at: None,
-        failures: 0,
+        retry: Backoff::new(RETRY, RETRY_MAX),
         given: Given::load(&kubelet.folders().pod(pod.uid())),
         volumes: PodVolumes::default(),
         recursive_read_only: false,
@@ -124,7 +125,7 @@ struct Worker {
     /// The next time to wake up without an event.
     wake_at: Option<Instant>,
     /// The number of consecutive failed syncs.
-    failures: u32,
+    retry: Backoff,
     /// The resources of running containers.
     given: Given,
     resize: Progress,
@@ -166,11 +167,11 @@ impl Worker {
                     break;
                 }
                 Some(Ok(Next::Stop)) => break,
-                Some(Ok(Next::Wait)) => self.failures = 0,
+                Some(Ok(Next::Wait)) => self.retry.reset(),
                 Some(Err(error)) => {
                     self.warn(&desired.pod, &error, "sync pod");
-                    self.wake_in((RETRY * 2u32.saturating_pow(self.failures)).min(RETRY_MAX));
-                    self.failures = self.failures.saturating_add(1).min(8);
+                    let delay = self.retry.next_delay();
+                    self.wake_in(delay);
                 }
             }
             self.wait().await;

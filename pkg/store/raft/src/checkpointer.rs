@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::backoff::Backoff;
+
 use crate::complete::complete;
 use crate::core::Core;
 
@@ -14,11 +16,10 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 pub(crate) async fn keep_checkpointing(core: Arc<Core>) {
     loop {
         core.machine.checkpoint_due().await;
-        let mut wait = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         // The state machine logs the failure.
         while checkpoint(&core).await.is_err() {
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(RETRY_MAX);
+            backoff.wait().await;
         }
     }
 }

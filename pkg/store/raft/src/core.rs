@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
 use mvcc::{Outcome, Store};
 use openraft::async_runtime::WatchReceiver;
@@ -207,7 +208,7 @@ impl Core {
         deadline: Instant,
         ask: impl Fn(Leader) -> Asked<T>,
     ) -> Result<T, ProposeError> {
-        let mut pause = LOOK_FIRST;
+        let mut backoff = Backoff::new(LOOK_FIRST, LOOK_MAX);
         let mut changes = None;
         loop {
             let error = match self.find_leader() {
@@ -225,6 +226,7 @@ impl Core {
             if !elsewhere || self.proposals.is_closed() {
                 return Err(error);
             }
+            let pause = backoff.next_delay();
             if Instant::now() + pause >= deadline || self.identity.is_removed() {
                 return Err(match error {
                     ProposeError::NotLeader { .. } => ProposeError::NoQuorum(self.why_no_leader()),
@@ -234,7 +236,6 @@ impl Core {
             let changes = changes.get_or_insert_with(|| self.raft.server_metrics());
             // Tries again whether the leader changed or not.
             let _ = timeout(pause, changes.changed()).await;
-            pause = (pause * 2).min(LOOK_MAX);
         }
     }
 

@@ -6,15 +6,18 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
+use std::time::Duration;
 
+use component_base::rate_limit::TokenBucket;
 use jiff::Timestamp;
+use tokio::time::Instant;
 
 use super::{EventType, Occurrence};
 
 const SIMILAR_MAX: usize = 10;
 const SIMILAR_WINDOW_SECONDS: i64 = 600;
-const BURST: f64 = 25.0;
-const REFILL_SECONDS: f64 = 300.0;
+const BURST: u32 = 25;
+const REFILL: Duration = Duration::from_secs(300);
 /// The maximum number of entries in each table.
 const ENTRIES_MAX: usize = 4096;
 
@@ -55,16 +58,11 @@ struct Similar {
     last: Timestamp,
 }
 
-struct Bucket {
-    tokens: f64,
-    last: Timestamp,
-}
-
 #[derive(Default)]
 pub(super) struct Correlator {
     written: HashMap<Key, Written>,
     similar: HashMap<Topic, Similar>,
-    buckets: HashMap<Topic, Bucket>,
+    buckets: HashMap<Topic, TokenBucket>,
 }
 
 impl Correlator {
@@ -72,7 +70,7 @@ impl Correlator {
     pub(super) fn judge(&mut self, occurrence: &mut Occurrence) -> Verdict {
         let at = occurrence.at;
         let topic = Topic { object: object(occurrence), kind: occurrence.kind, reason: occurrence.reason.clone() };
-        if !self.spend(topic.clone(), at) {
+        if !self.spend(topic.clone()) {
             return Verdict::TooMany;
         }
         bound(&mut self.similar, |similar| similar.last);
@@ -105,20 +103,13 @@ impl Correlator {
         self.written.insert(key, Written { name, count: 1, last: Timestamp::now() });
     }
 
-    fn spend(&mut self, mut topic: Topic, at: Timestamp) -> bool {
+    fn spend(&mut self, mut topic: Topic) -> bool {
         if topic.kind == EventType::Normal {
             topic.reason.clear();
         }
-        bound(&mut self.buckets, |bucket| bucket.last);
-        let bucket = self.buckets.entry(topic).or_insert(Bucket { tokens: BURST, last: at });
-        let elapsed = (at.as_millisecond() - bucket.last.as_millisecond()).max(0) as f64 / 1000.0;
-        bucket.tokens = (bucket.tokens + elapsed / REFILL_SECONDS).min(BURST);
-        bucket.last = at;
-        if bucket.tokens < 1.0 {
-            return false;
-        }
-        bucket.tokens -= 1.0;
-        true
+        bound(&mut self.buckets, TokenBucket::full_at);
+        let now = Instant::now();
+        self.buckets.entry(topic).or_insert_with(|| TokenBucket::new(REFILL, BURST, now)).try_take(now)
     }
 }
 
@@ -128,11 +119,11 @@ fn object(occurrence: &Occurrence) -> [String; 5] {
 }
 
 /// Drops the least recently used half of a full table.
-fn bound<K: Eq + Hash, V>(table: &mut HashMap<K, V>, last: impl Fn(&V) -> Timestamp) {
+fn bound<K: Eq + Hash, V, T: Copy + Ord>(table: &mut HashMap<K, V>, last: impl Fn(&V) -> T) {
     if table.len() < ENTRIES_MAX {
         return;
     }
-    let mut times: Vec<Timestamp> = table.values().map(&last).collect();
+    let mut times: Vec<T> = table.values().map(&last).collect();
     times.sort_unstable();
     let middle = times[times.len() / 2];
     table.retain(|_, value| last(value) > middle);
@@ -168,8 +159,8 @@ mod tests {
         assert!(matches!(correlator.judge(&mut occurrence("b", "m", 1)), Verdict::Write { repeat: None, .. }));
     }
 
-    #[test]
-    fn floods_are_combined_and_cut() {
+    #[tokio::test(start_paused = true)]
+    async fn floods_are_combined_and_cut() {
         let mut correlator = Correlator::default();
         let mut texts = Vec::new();
         for i in 0..26 {
@@ -181,7 +172,9 @@ mod tests {
         assert_eq!(texts.len(), 25, "the burst is spent");
         assert_eq!(texts[8], "m8");
         assert_eq!(texts[9], "(combined from similar events): m9");
+        tokio::time::advance(Duration::from_secs(299)).await;
         assert!(matches!(correlator.judge(&mut occurrence("a", "x", 299)), Verdict::TooMany));
+        tokio::time::advance(Duration::from_secs(2)).await;
         assert!(matches!(correlator.judge(&mut occurrence("a", "x", 301)), Verdict::Write { .. }));
     }
 

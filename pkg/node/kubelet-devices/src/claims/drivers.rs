@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::backoff::Backoff;
 use dra::health::v1::NodeWatchResourcesResponse;
 use http_body_util::Empty;
 use hyper::body::Bytes;
@@ -138,21 +139,20 @@ pub async fn follow(claims: &Claims, notify: impl Fn(&str), name: &str, plugin: 
 
 /// Holds a connection, which ends with the driver's process. Its socket can outlive it.
 async fn follow_connection(drivers: &Drivers, plugin: &Plugin) {
-    let mut wait = RETRY;
+    let mut backoff = Backoff::new(RETRY, RETRY_MAX);
     loop {
         if let Ok(stream) = UnixStream::connect(&plugin.endpoint).await {
             let io = TokioIo::new(stream);
             let held = hyper::client::conn::http2::handshake::<_, _, Empty<Bytes>>(TokioExecutor::new(), io).await;
             if let Ok((_sender, connection)) = held {
                 drivers.connected(&plugin.registration, true);
-                wait = RETRY;
+                backoff.reset();
                 // The reason does not matter.
                 let _ = connection.await;
                 drivers.connected(&plugin.registration, false);
             }
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(RETRY_MAX);
+        backoff.wait().await;
     }
 }
 

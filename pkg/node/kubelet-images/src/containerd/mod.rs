@@ -15,6 +15,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use component_base::Shutdown;
+use component_base::backoff::Backoff;
 use component_base::proxy::Proxies;
 use cri::{Remote, RuntimeService as _};
 use kubelet_base::warn_once;
@@ -289,10 +290,9 @@ fn start(options: &Options) -> Result<Process, Error> {
 async fn wait_ready(options: &Options, remote: &Remote, process: &Process) -> Result<(), Error> {
     let log = options.root.join("containerd.log");
     let answers = async {
-        let mut wait = READY_FIRST;
+        let mut backoff = Backoff::new(READY_FIRST, Duration::from_millis(100));
         while remote.version().await.is_err() {
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(Duration::from_millis(100));
+            backoff.wait().await;
         }
     };
     tokio::select! {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use component_base::backoff::exponential_delay;
 use cri::v1;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -139,13 +140,14 @@ impl Pulls {
 
 impl Pull {
     async fn wait(&self, report: impl Fn(&Progress)) -> Result<(), PullError> {
-        let mut pause = REPORT_PAUSE_FIRST;
+        let mut reports = 0;
         loop {
+            let pause = exponential_delay(REPORT_PAUSE_FIRST, REPORT_PAUSE_MAX, reports);
             if let Ok(result) = timeout(pause, self.result.clone()).await {
                 return result;
             }
             self.progress.borrow().iter().for_each(&report);
-            pause = (pause * 2).min(REPORT_PAUSE_MAX);
+            reports += 1;
         }
     }
 }

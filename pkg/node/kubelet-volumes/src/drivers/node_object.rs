@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use component_base::backoff::Backoff;
 use csi::v1::NodeGetInfoResponse;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec, VolumeNodeResources};
@@ -23,11 +24,10 @@ const CONFLICTS_MAX: usize = 10;
 
 /// Creates the CSINode, which nodes without drivers have too.
 pub async fn announce(host: CsiHost) {
-    let mut wait = Duration::from_millis(100);
+    let mut backoff = Backoff::new(Duration::from_millis(100), RETRY_MAX);
     // The Node must exist first, which may take a while.
     while change(&host, |_| {}).await.is_err() {
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(RETRY_MAX);
+        backoff.wait().await;
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::tree::typed;
+use component_base::backoff::Backoff;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
@@ -22,7 +23,7 @@ const RETRY_MAX: Duration = Duration::from_secs(3);
 
 /// Retries until it succeeds.
 pub async fn run(client: &client::Client, kubelet: &Arc<Kubelet>) {
-    let mut wait = RETRY_FIRST;
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
     loop {
         match register(client, kubelet).await {
             Ok(()) => {
@@ -31,8 +32,7 @@ pub async fn run(client: &client::Client, kubelet: &Arc<Kubelet>) {
             }
             Err(error) => warn_once!((), error, "cannot register node, retrying"),
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(RETRY_MAX);
+        backoff.wait().await;
     }
 }
 

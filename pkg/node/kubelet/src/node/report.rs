@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventType::Normal;
+use component_base::backoff::Backoff;
 use component_base::clock::until_beat;
 use k8s_openapi::api::core::v1 as api;
 use kube::Api;
@@ -53,7 +54,7 @@ pub async fn run(client: client::Client, kubelet: Arc<Kubelet>, doubt: &Notify) 
         written: None,
     };
     kubelet.events.node(Normal, "Starting", "Starting kubelet.");
-    let mut wait = STARTING;
+    let mut backoff = Backoff::new(STARTING, STARTING_MAX);
     loop {
         let in_use = kubelet.csi.drivers.in_use.latest();
         match reporter.report().await {
@@ -63,8 +64,12 @@ pub async fn run(client: client::Client, kubelet: Arc<Kubelet>, doubt: &Notify) 
         }
         let is_calm =
             reporter.written.is_some() && ready(&reporter.known.conditions).is_some_and(|c| c.status == "True");
-        let delay = if is_calm { until_beat(kubelet.config.timings.node_status) } else { wait };
-        wait = if is_calm { STARTING } else { (wait * 2).min(STARTING_MAX) };
+        let delay = if is_calm {
+            backoff.reset();
+            until_beat(kubelet.config.timings.node_status)
+        } else {
+            backoff.next_delay()
+        };
         // Report immediately when the machine starts or cancels a shutdown, because it affects scheduling.
         let turned = async {
             match &kubelet.config.node_shutdown {

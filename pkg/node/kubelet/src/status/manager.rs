@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use client::Store;
 use component_base::Shutdown;
+use component_base::backoff::Backoff;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -151,18 +152,17 @@ struct Reporter {
 
 impl Reporter {
     async fn run(mut self, mut changes: watch::Receiver<Wanted>, settled: watch::Sender<u64>) {
-        let mut wait = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let wanted = changes.borrow_and_update().clone();
             if let Err(error) = in_time(self.reconcile(&wanted)).await {
                 if !matches!(&error, kube::Error::Api(status) if matches!(status.code, 404 | 409)) {
                     warn_once!((), error, pod = wanted.pod.describe(), "cannot send pod status, retrying");
                 }
-                sleep(wait).await;
-                wait = (wait * 2).min(RETRY_MAX);
+                backoff.wait().await;
                 continue;
             }
-            wait = RETRY_FIRST;
+            backoff.reset();
             settled.send_replace(wanted.version);
             let awaits_echo = self.watched(&wanted).is_some_and(|watched| self.newer_than(&watched).is_some());
             tokio::select! {

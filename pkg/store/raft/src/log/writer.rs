@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use component_base::backoff::Backoff;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
@@ -285,7 +286,7 @@ impl Run {
     fn write_until_durable(&mut self, frame: FrameBuilder) -> Option<u64> {
         let mut frame = Some(frame);
         let mut bytes = Vec::new();
-        let mut wait = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let result = self.write(&mut frame, &mut bytes);
             let error = match result {
@@ -307,8 +308,7 @@ impl Run {
             if state.stop {
                 return None;
             }
-            let _ = self.queue.changed.wait_for(&mut state, wait);
-            wait = (wait * 2).min(RETRY_MAX);
+            let _ = self.queue.changed.wait_for(&mut state, backoff.next_delay());
         }
     }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
 use http::Uri;
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -209,7 +210,7 @@ impl State {
 
 struct Failure {
     text: String,
-    pause: Duration,
+    backoff: Backoff,
     until: Instant,
 }
 
@@ -245,9 +246,11 @@ impl Link {
                 Ok(client(channel))
             }
             Err(error) => {
-                let pause = state.failure.as_ref().map_or(RETRY_FIRST, |failure| (failure.pause * 2).min(RETRY_MAX));
+                let mut backoff =
+                    state.failure.take().map_or(Backoff::new(RETRY_FIRST, RETRY_MAX), |last| last.backoff);
                 let text = format!("cannot reach member {:016x} at {}: {error}", self.id, self.address);
-                state.failure = Some(Failure { text: text.clone(), pause, until: Instant::now() + pause });
+                state.failure =
+                    Some(Failure { text: text.clone(), until: Instant::now() + backoff.next_delay(), backoff });
                 Err(io::Error::new(error.kind(), text))
             }
         }

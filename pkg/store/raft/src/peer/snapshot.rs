@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes};
+use component_base::backoff::Backoff;
 use futures::{Stream, stream};
 use mvcc::{Record, SnapshotBuilder};
 use openraft::raft::SnapshotResponse;
@@ -39,7 +40,9 @@ pub(crate) async fn send(
     snapshot: Snapshot,
 ) -> io::Result<SnapshotResponse<TypeConfig>> {
     let outgoing = Outgoing::new(vote, snapshot)?;
-    let (mut there, mut moved, mut pause) = (0, Instant::now(), PAUSE_FIRST);
+    let mut there = 0;
+    let mut moved = Instant::now();
+    let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
     loop {
         let before = there;
         let tried = async { attempt(&find()?, &outgoing, &mut there).await };
@@ -48,14 +51,14 @@ pub(crate) async fn send(
             Err(error) => error,
         };
         if there > before {
-            (moved, pause) = (Instant::now(), PAUSE_FIRST);
+            moved = Instant::now();
+            backoff.reset();
         }
         if moved.elapsed() > GIVE_UP {
             return Err(error);
         }
         tracing::info!(%error, chunks = there, "sending the state was interrupted, resuming");
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        backoff.wait().await;
     }
 }
 
