@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use component_base::Shutdown;
+use component_base::durable;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -151,7 +152,7 @@ impl Servers {
     fn keep(&self, servers: &[String]) {
         let Some(file) = &self.0.file else { return };
         let text = serde_json::to_vec(servers).unwrap_or_default();
-        if let Err(error) = pki::write_private(file, &text) {
+        if let Err(error) = durable::write_private(file, &text) {
             tracing::warn!(%error, "cannot save the list of servers; it is learned again after a restart");
         }
     }

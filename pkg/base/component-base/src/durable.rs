@@ -1,6 +1,6 @@
 //! Files that have either their old or their new contents after a crash or a power cut.
 //!
-//! These functions wait for the disk, so async code calls them in `spawn_blocking`. One path needs one writer at a time.
+//! These functions wait for the disk, so async code calls them in `spawn_blocking`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// The mode of a file that only its owner may read.
 pub const PRIVATE: u32 = 0o600;
+const TEMPORARY_SUFFIX: &str = ".tmp";
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write {}: {cause}", path.display())]
@@ -35,13 +36,35 @@ pub fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<(), WriteError> 
 
 /// Like [`write()`], for contents that do not fit in memory. If `fill` fails, the old file stays.
 pub fn write_with(path: &Path, mode: u32, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), WriteError> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let temporary = path.with_file_name(format!(".{name}.{}.tmp", std::process::id()));
-    let written = create(&temporary, mode).and_then(|mut file| {
-        fill(&mut file)?;
+    through_temporary(path, mode, |file, temporary| {
+        fill(file)?;
         file.sync_all()?;
-        rename(&temporary, path)
-    });
+        rename(temporary, path)
+    })
+}
+
+/// Like [`write_private`], but only safe against a power cut after the caller has called [`sync`] for the file and its
+/// directory. It is for callers that sync many files in one batch.
+pub fn write_unsynced(path: &Path, contents: &[u8]) -> Result<(), WriteError> {
+    through_temporary(path, PRIVATE, |file, temporary| {
+        file.write_all(contents).and_then(|()| fs::rename(temporary, path))
+    })
+}
+
+/// Whether a crash during a write leaves a file with such a name.
+pub fn is_temporary(name: &str) -> bool {
+    name.starts_with('.') && name.ends_with(TEMPORARY_SUFFIX)
+}
+
+fn through_temporary(
+    path: &Path,
+    mode: u32,
+    finish: impl FnOnce(&mut File, &Path) -> io::Result<()>,
+) -> Result<(), WriteError> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    // The whole name may be as long as the file system allows.
+    let temporary = path.with_file_name(format!(".{name:.50}.{:016x}{TEMPORARY_SUFFIX}", rand::random::<u64>()));
+    let written = create(&temporary, mode).and_then(|mut file| finish(&mut file, &temporary));
     written.map_err(|cause| {
         // The file may hold a key. If it stays, the first error is still the one to report.
         let _ = fs::remove_file(&temporary);
@@ -60,12 +83,7 @@ pub fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Never opens the leftover of a crash, which may be a link or have other readers.
 fn create(path: &Path, mode: u32) -> io::Result<File> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
     let file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
     // Some file systems, such as FAT, refuse every change of a mode.
     if mode != PRIVATE {
@@ -81,7 +99,7 @@ mod tests {
     #[test]
     fn a_write_replaces_contents_and_mode() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("file");
+        let path = directory.path().join("x".repeat(255));
         for (mode, contents) in [(0o666, "the first"), (PRIVATE, "next")] {
             write(&path, mode, contents.as_bytes()).unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), contents);

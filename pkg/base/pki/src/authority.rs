@@ -244,11 +244,7 @@ fn serial() -> Result<SerialNumber, Error> {
 
 /// The SHA-256 of `bytes` in hex: of a CA file in join tokens, of a certificate in logs.
 pub fn fingerprint(bytes: &[u8]) -> String {
-    hex(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
 
 /// A key pair for the `signature` traits.

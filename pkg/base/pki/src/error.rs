@@ -9,6 +9,8 @@ pub enum Error {
     SecretKeyMissing(String),
     #[error("the keys of the cluster were changed by another command meanwhile; try again when that has finished")]
     Outdated,
+    #[error(transparent)]
+    Write(#[from] component_base::durable::WriteError),
     #[error("cannot {action} {path}: {source}", path = path.display())]
     Io {
         action: &'static str,

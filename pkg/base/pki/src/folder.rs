@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use component_base::durable::write_private;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::authority::{Authority, Leaf, Sans, name_in_unit, not_after};
 use crate::csr::sans_of;
 use crate::error::Error;
-use crate::file::{read_private, remove, write_private};
+use crate::file::{read_private, remove};
 use crate::key::KeyPair;
 use crate::key_set::{Ca, KeySet, SERVICE};
 use crate::usage::{self, RENEW_BEFORE, Usage};

@@ -31,7 +31,7 @@ mod verify;
 pub use authority::{Authority, Leaf, Sans, fingerprint};
 pub use csr::{CsrError, CsrSubject, SignerName, parse_csr, sans_of};
 pub use error::Error;
-pub use file::{to_pem, write_private};
+pub use file::to_pem;
 pub use key::{Algorithm, KeyPair, ServiceKeys};
 pub use key_set::{Ca, KeySet};
 pub use kubeconfig::{Kubeconfig, UserAuth};

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use component_base::durable::write_private;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::authority::{Authority, Leaf, Sans};
 use crate::error::Error;
-use crate::file::{private_dir, read_private, remove, write_private};
+use crate::file::{private_dir, read_private, remove};
 use crate::folder::{self, Wanted};
 use crate::key::{KeyPair, ServiceKeys};
 use crate::key_set::{Ca, KeySet};

@@ -4,11 +4,12 @@
 
 use std::path::Path;
 
+use component_base::durable::write_private;
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::authority::{fingerprint, hex};
+use crate::authority::fingerprint;
 use crate::error::Error;
-use crate::file::{private_dir, read_private, write_private};
+use crate::file::{private_dir, read_private};
 
 /// A parsed token.
 #[derive(Clone, PartialEq, Eq)]
@@ -96,7 +97,7 @@ fn random_text(length: usize) -> Result<String, Error> {
 pub fn random_secret() -> Result<String, Error> {
     let mut bytes = [0u8; 16];
     SystemRandom::new().fill(&mut bytes)?;
-    Ok(hex(&bytes))
+    Ok(hex::encode(bytes))
 }
 
 /// Loads the token of `user` from the file at `path`, or creates it. `secret` replaces the one in the file. The hash

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::durable;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -192,17 +193,13 @@ fn changed_text<T: Serialize>(path: &Path, value: &T) -> std::io::Result<Option<
 /// Replaces the file atomically and waits for the disk, unless it already has this content.
 pub fn write_changed<T: Serialize>(path: &Path, value: &T) -> std::io::Result<()> {
     let Some(text) = changed_text(path, value)? else { return Ok(()) };
-    pki::write_private(path, &text).map_err(std::io::Error::other)
+    durable::write_private(path, &text).map_err(std::io::Error::from)
 }
 
 /// The same, but leaves the wait for the disk to the next batch.
 fn write_unsynced<T: Serialize>(path: &Path, value: &T, unsynced: &UnsyncedPaths) -> std::io::Result<()> {
     let Some(text) = changed_text(path, value)? else { return Ok(()) };
-    let fresh = path.with_extension("tmp");
-    // A leftover of an earlier attempt may have other permissions.
-    let _ = fs::remove_file(&fresh);
-    fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?.write_all(&text)?;
-    fs::rename(&fresh, path)?;
+    durable::write_unsynced(path, &text)?;
     unsynced.add(path);
     Ok(())
 }

@@ -125,7 +125,7 @@ impl Blob {
 
 pub fn digest(data: &[u8]) -> String {
     let hash = Sha256::digest(data);
-    let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(hash);
     format!("sha256:{hex}")
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use component_base::durable;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::cpu_set::CpuSet;
@@ -26,7 +27,7 @@ pub enum CpuError {
     #[error("not enough cpus available to satisfy request: requested={requested}, available={available}")]
     Short { requested: usize, available: usize },
     #[error("cannot save the assigned processors: {0}")]
-    Save(#[from] pki::Error),
+    Save(#[from] durable::WriteError),
 }
 
 /// The processors of containers, by the UID of the pod and the name of the container.
@@ -195,8 +196,8 @@ impl CpuManager {
         outcome
     }
 
-    fn save(&self, assigned: &Assignments) -> Result<(), pki::Error> {
-        pki::write_private(&self.file, serde_json::json!(assigned).to_string().as_bytes())
+    fn save(&self, assigned: &Assignments) -> Result<(), durable::WriteError> {
+        durable::write_private(&self.file, serde_json::json!(assigned).to_string().as_bytes())
     }
 }
 

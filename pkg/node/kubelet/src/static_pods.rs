@@ -76,7 +76,7 @@ fn parse(text: &[u8], path: &Path, node: &str) -> Result<Pod, ManifestError> {
     let decoded = if is_json { decode::decode(text, ContentType::Json) } else { decode::decode_yaml_file(text) }?;
     let mut pod: Pod = typed(&decoded.object)?;
     let name = pod.metadata.name.clone().filter(|n| !n.is_empty()).ok_or(ManifestError::Missing("metadata.name"))?;
-    let hash: String = Sha256::digest(text).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(&Sha256::digest(text)[..16]);
     pod.metadata.name = Some(format!("{name}-{node}"));
     pod.metadata.namespace.get_or_insert_with(|| "default".to_owned());
     pod.metadata.uid = Some(hash.clone());

@@ -10,6 +10,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use component_base::durable;
+
 use crate::disk::is_full;
 
 pub(crate) const MARKER: &str = "FORMAT";
@@ -180,7 +182,7 @@ fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
     let ours = [LOCK.to_owned(), format!("{MARKER}.new")];
     for entry in fs::read_dir(path).map_err(io)? {
         let name = entry.map_err(io)?.file_name().to_string_lossy().into_owned();
-        if !ours.contains(&name) {
+        if !ours.contains(&name) && !durable::is_temporary(&name) {
             return Err(OpenError::Foreign {
                 path: path.to_owned(),
                 found: format!("it contains {name} but no {MARKER}"),
@@ -263,19 +265,13 @@ fn read_format(path: &Path) -> Result<Option<(u32, Marker)>, OpenError> {
     Ok(Some((format, Marker { node_id, cluster_id, earlier: numbers.collect() })))
 }
 
-/// Writes the marker, which assigns the directory to a member, and to a cluster if it has one. Atomic: written to a new
-/// file and renamed.
+/// Writes the marker, which assigns the directory to a member, and to a cluster if it has one.
 pub(crate) fn write_marker(path: &Path, marker: &Marker) -> Result<(), OpenError> {
-    let io = |source| OpenError::io(path, source);
     let numbers = [marker.node_id].into_iter().chain(marker.cluster_id).chain(marker.earlier.iter().copied());
     let numbers: String = numbers.map(|id| format!(" {id:016x}")).collect();
-    let new = path.join(format!("{MARKER}.new"));
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new).map_err(io)?;
     let text = format!("{MAGIC} {FORMAT}{numbers}");
-    file.write_all(format!("{text}{CHECKSUM}{}\n", checksum(&text)).as_bytes()).map_err(io)?;
-    file.sync_all().map_err(io)?;
-    fs::rename(&new, path.join(MARKER)).map_err(io)?;
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(io)
+    let line = format!("{text}{CHECKSUM}{}\n", checksum(&text));
+    durable::write_private(&path.join(MARKER), line.as_bytes()).map_err(|error| OpenError::io(path, error.cause))
 }
 
 #[cfg(test)]

@@ -296,7 +296,7 @@ fn binary(value: &Value<'_>) -> Result<String, Failure> {
 }
 
 fn hexadecimal(value: &Value<'_>) -> Result<String, Failure> {
-    let bytes = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let bytes = |bytes: &[u8]| hex::encode(bytes);
     Ok(match value {
         Value::Int(value) if *value < 0 => format!("-{:x}", value.unsigned_abs()),
         Value::Int(value) => format!("{value:x}"),

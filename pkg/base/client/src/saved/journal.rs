@@ -9,6 +9,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use component_base::durable;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 
@@ -55,7 +56,7 @@ impl Journal {
 
     fn rewrite(&mut self, objects: &Objects) -> io::Result<()> {
         let text = lines(objects);
-        pki::write_private(&self.path, text.as_bytes()).map_err(io::Error::other)?;
+        durable::write_private(&self.path, text.as_bytes())?;
         self.compact_bytes = text.len() as u64;
         Ok(())
     }

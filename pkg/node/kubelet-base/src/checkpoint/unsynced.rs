@@ -50,8 +50,8 @@ impl UnsyncedPaths {
 }
 
 fn sync_path(path: &Path) -> io::Result<()> {
-    match std::fs::File::open(path) {
+    match component_base::durable::sync(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        opened => opened?.sync_all(),
+        outcome => outcome,
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use component_base::durable;
 use dra::v1;
 use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim};
 use serde::{Deserialize, Serialize};
@@ -149,7 +150,8 @@ impl Book {
     fn save(&self) {
         let saved = Saved { version: FORMAT, claims: self.claims.values().cloned().collect() };
         let written = serde_json::to_vec(&saved).map_err(std::io::Error::from);
-        let written = written.and_then(|bytes| pki::write_private(&self.file, &bytes).map_err(std::io::Error::other));
+        let written =
+            written.and_then(|bytes| durable::write_private(&self.file, &bytes).map_err(std::io::Error::from));
         if let Err(error) = written {
             tracing::error!(%error, file = %self.file.display(), "cannot save which ResourceClaims are prepared");
         }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use component_base::durable;
 use csi::call;
 use device_plugin::pod_resources::ContainerDevices;
 use device_plugin::v1beta1::device_plugin_client::DevicePluginClient;
@@ -200,7 +201,8 @@ impl Devices {
 
     fn save(&self, book: &Book) {
         let written = serde_json::to_vec(book).map_err(std::io::Error::from);
-        let written = written.and_then(|bytes| pki::write_private(&self.file, &bytes).map_err(std::io::Error::other));
+        let written =
+            written.and_then(|bytes| durable::write_private(&self.file, &bytes).map_err(std::io::Error::from));
         if let Err(error) = written {
             tracing::error!(%error, file = %self.file.display(), "cannot save the users of devices");
         }

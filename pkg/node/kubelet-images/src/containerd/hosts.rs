@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
+use component_base::durable;
+
 use super::{Error, io_error};
 use crate::names::OWN_REGISTRY;
 use crate::registries::{ANY, Endpoint, HUB, Registries, real_host};
@@ -39,7 +41,7 @@ pub fn write(folder: &Path, registries: &Registries) -> Result<(), Error> {
         if !fs::read_to_string(&file).is_ok_and(|present| present == text) {
             fs::create_dir_all(folder.join(name)).map_err(io_error(format!("writing {}", file.display())))?;
             // A file that a power cut has left empty would count as the user's.
-            pki::write_private(&file, text.as_bytes())?;
+            durable::write_private(&file, text.as_bytes())?;
         }
     }
     Ok(())

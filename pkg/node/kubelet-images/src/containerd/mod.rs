@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
+use component_base::durable;
 use component_base::proxy::Proxies;
 use cri::{Remote, RuntimeService as _};
 use kubelet_base::warn_once;
@@ -152,7 +153,7 @@ pub enum Error {
     #[error("{} and registries.yaml describe the same registry; keep one of them", .0.display())]
     OwnHostsFile(PathBuf),
     #[error("cannot write the configuration of containerd: {0}")]
-    Config(#[from] pki::Error),
+    Config(#[from] durable::WriteError),
     #[error("{what}: {source}")]
     Io {
         what: String,
@@ -231,12 +232,12 @@ async fn configure(options: &Options) -> Result<(), Error> {
     }
     // The file changes only after the stop, so that it always describes the running containerd.
     let next = file.with_extension("next");
-    pki::write_private(&next, text.as_bytes())?;
+    durable::write_private(&next, text.as_bytes())?;
     if Process::from_pid_file(options).is_some() {
         tracing::info!("the configuration of containerd has changed; restarting it, while containers keep running");
         stop(options).await?;
     }
-    fs::rename(&next, &file).map_err(io_error(format!("writing {}", file.display())))
+    durable::rename(&next, &file).map_err(io_error(format!("writing {}", file.display())))
 }
 
 async fn start_or_adopt(options: &Options, remote: &Remote) -> Result<Process, Error> {

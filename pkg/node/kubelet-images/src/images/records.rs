@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use component_base::durable;
 use cri::v1;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -161,7 +162,8 @@ impl Records {
 
     fn save(&self, saved: &Saved) {
         let written = serde_json::to_vec(saved).map_err(std::io::Error::from);
-        let written = written.and_then(|bytes| pki::write_private(&self.file, &bytes).map_err(std::io::Error::other));
+        let written =
+            written.and_then(|bytes| durable::write_private(&self.file, &bytes).map_err(std::io::Error::from));
         if let Err(error) = written {
             tracing::error!(%error, file = %self.file.display(), "cannot save which images are private");
         }

@@ -122,7 +122,7 @@ impl Archive {
             first.get_or_insert_with(|| chunk.starts_with(&[0x1f, 0x8b]));
             hash.update(chunk);
         }
-        let hex: String = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(hash.finalize());
         Ok((format!("sha256:{hex}"), first.unwrap_or(false)))
     }
 }

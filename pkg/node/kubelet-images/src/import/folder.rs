@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use apimachinery::text::{SettingsError, read_settings};
+use component_base::durable;
 use component_base::watcher::PathWatcher;
 use cri::ImageService;
 use cri::containerd::Containerd;
@@ -140,11 +141,11 @@ pub fn imported(root_dir: &Path) -> HashSet<String> {
 }
 
 /// Protects images that a command has imported from garbage collection.
-pub fn keep(root_dir: &Path, names: &[String]) -> Result<(), pki::Error> {
+pub fn keep(root_dir: &Path, names: &[String]) -> Result<(), durable::WriteError> {
     let file = root_dir.join(OF_COMMANDS);
     let mut all: BTreeSet<String> = read(&file);
     all.extend(names.iter().cloned());
-    pki::write_private(&file, serde_json::json!(all).to_string().as_bytes())
+    durable::write_private(&file, serde_json::json!(all).to_string().as_bytes())
 }
 
 /// An unreadable record counts as empty, so that all archives are imported again.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::clock::until_beat;
+use component_base::durable;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -88,7 +89,10 @@ async fn rotate_all(runtime: &dyn RuntimeService, limits: LogLimits, pods: &[Arc
                 fs::rename(&moved, &path).map_err(failed)?;
                 return Err(error.into());
             }
-            prune(&path, limits.files).map_err(failed)?;
+            let log = path.clone();
+            let files = limits.files;
+            let pruned = tokio::task::spawn_blocking(move || prune(&log, files)).await;
+            pruned.map_err(io::Error::from).flatten().map_err(failed)?;
         }
     }
     Ok(largest)
@@ -123,11 +127,11 @@ fn prune(path: &Path, files: usize) -> io::Result<()> {
     }
     for part in all.iter().rev().skip(1).filter(|p| p.extension().is_none_or(|e| e != "gz")) {
         let packed = PathBuf::from(format!("{}.gz", part.display()));
-        let temporary = packed.with_extension("gz.tmp");
-        let mut encoder = flate2::write::GzEncoder::new(fs::File::create(&temporary)?, flate2::Compression::fast());
-        io::copy(&mut fs::File::open(part)?, &mut encoder)?;
-        encoder.finish()?;
-        fs::rename(&temporary, &packed)?;
+        durable::write_with(&packed, 0o644, |file| {
+            let mut encoder = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+            io::copy(&mut fs::File::open(part)?, &mut encoder)?;
+            encoder.try_finish()
+        })?;
         fs::remove_file(part)?;
     }
     Ok(())
