@@ -154,7 +154,7 @@ fn verb(method: &Method) -> &'static str {
 }
 
 /// The RBAC subresources of a path; permission for any of them is enough. Most paths are covered by `proxy`.
-fn subresources(path: &str) -> &'static [&'static str] {
+pub fn subresources(path: &str) -> &'static [&'static str] {
     let first = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     match first {
         "stats" => &["stats"],

@@ -3,18 +3,20 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode};
-use hyper::body::Incoming;
+use axum::extract::Request;
+use axum::response::Response;
+use http::StatusCode;
 use hyper_util::rt::TokioIo;
 use kubelet_base::pod::PodExt as _;
 use tokio::net::TcpStream;
 
-use super::{Answer, Context, full, text};
+use super::context::Context;
+use super::responses::text;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Forwards the connection if the address belongs to a pod of this node; no other address can be reached.
-pub async fn serve(context: &Context, mut request: Request<Incoming>) -> Answer {
+pub async fn serve(context: &Context, mut request: Request) -> Response {
     let target = request.uri().authority().and_then(|authority| authority.as_str().parse::<SocketAddr>().ok());
     let Some(target) = target else {
         return text(StatusCode::BAD_REQUEST, "CONNECT requires ADDRESS:PORT");
@@ -38,7 +40,7 @@ pub async fn serve(context: &Context, mut request: Request<Incoming>) -> Answer 
             tracing::debug!(%error, "a connection to a pod ended");
         }
     });
-    Response::new(full(""))
+    Response::default()
 }
 
 /// Uses the last reported status. Pods on the host network have the node's address.

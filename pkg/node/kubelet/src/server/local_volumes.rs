@@ -14,13 +14,15 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
+use axum::response::Response;
 use http::{Method, StatusCode};
 use kubelet_volumes::volumes::mount_table::{is_mounted_anywhere, remove_tree};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use tokio::sync::Semaphore;
 
+use super::context::Context;
 use super::query::Query;
-use super::{Answer, Context, text};
+use super::responses::text;
 use crate::kubelet::Kubelet;
 
 /// A folder of the kubelet with one file for each folder that is being removed.
@@ -52,7 +54,7 @@ impl From<rustix::io::Errno> for Refusal {
     }
 }
 
-pub async fn serve(context: &Context, method: &Method, folder: &[&str], query: &Query) -> Answer {
+pub async fn serve(context: &Context, method: &Method, folder: &[&str], query: &Query) -> Response {
     let parent = query.get("path").unwrap_or_default();
     let place = match VolumeFolder::new(parent, folder) {
         Ok(place) => place,
@@ -69,7 +71,7 @@ pub async fn serve(context: &Context, method: &Method, folder: &[&str], query: &
     answer(outcome.map(drop))
 }
 
-fn answer(outcome: Result<(), Refusal>) -> Answer {
+fn answer(outcome: Result<(), Refusal>) -> Response {
     let Err(refusal) = outcome else { return text(StatusCode::OK, "ok") };
     let status = match refusal {
         Refusal::Parent(_) | Refusal::Name(_) => StatusCode::BAD_REQUEST,

@@ -3,19 +3,21 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use http::{Response, StatusCode, header};
+use axum::response::Response;
+use http::{StatusCode, header};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubelet_base::names::reason;
 use kubelet_base::pod::PodExt as _;
 use tokio::sync::{mpsc, watch};
 
+use super::context::Context;
 use super::query::Query;
-use super::{Answer, Context, streamed, text};
+use super::responses::{streamed, text};
 use crate::logs::follow::{Options, QUEUE, stream};
 use crate::runtime::{ContainerStatus, PodRuntimeStatus, State, observe};
 
-pub async fn serve(context: &Arc<Context>, namespace: &str, pod: &str, container: &str, query: &Query) -> Answer {
+pub async fn serve(context: &Arc<Context>, namespace: &str, pod: &str, container: &str, query: &Query) -> Response {
     let options = match options(query) {
         Ok(options) => options,
         Err(error) => return text(StatusCode::BAD_REQUEST, &error.to_string()),

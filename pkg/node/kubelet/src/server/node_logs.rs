@@ -4,18 +4,19 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
+use axum::response::Response;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use tokio::io::AsyncReadExt as _;
 
 use super::query::Query;
-use super::{Answer, streamed, text};
+use super::responses::{streamed, text};
 
 pub const FOLDER: &str = "/var/log";
 const CHUNK: usize = 32 << 10;
 
 /// Lists a folder below `root`, or sends a file. Links must stay below `root`.
-pub fn serve(root: &Path, parts: &[&str], query: &Query) -> Answer {
+pub fn serve(root: &Path, parts: &[&str], query: &Query) -> Response {
     if query.get("query").is_some() {
         return text(StatusCode::NOT_IMPLEMENTED, "Coracle does not query the journal: use journalctl on the node");
     }
@@ -29,7 +30,7 @@ pub fn serve(root: &Path, parts: &[&str], query: &Query) -> Answer {
     answer.unwrap_or_else(|_| text(StatusCode::NOT_FOUND, "404 page not found"))
 }
 
-fn list(folder: &Path) -> io::Result<Answer> {
+fn list(folder: &Path) -> io::Result<Response> {
     let name = |entry: std::fs::DirEntry| {
         let slash = if entry.file_type().is_ok_and(|kind| kind.is_dir()) { "/" } else { "" };
         let name =
@@ -48,7 +49,7 @@ fn list(folder: &Path) -> io::Result<Answer> {
     Ok(answer)
 }
 
-fn send(file: std::fs::File) -> Answer {
+fn send(file: std::fs::File) -> Response {
     let (sender, pieces) = tokio::sync::mpsc::channel(2);
     tokio::spawn(async move {
         let mut file = tokio::fs::File::from_std(file);

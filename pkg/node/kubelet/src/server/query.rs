@@ -1,6 +1,21 @@
-//! Query parameters.
+//! The parameters in the path and the query of a request.
 
-/// Decoded parameters like `a=1&b=2`, in order.
+use std::convert::Infallible;
+
+use axum::extract::FromRequestParts;
+use http::request::Parts;
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+pub struct ContainerPath {
+    pub namespace: String,
+    pub pod: String,
+    /// Empty in a route for the whole pod.
+    #[serde(default)]
+    pub container: String,
+}
+
+/// Decoded parameters like `a=1&b=2`, in order. Unlike in `axum::extract::Query`, a name can repeat.
 #[derive(Debug, Default)]
 pub struct Query(Vec<(String, String)>);
 
@@ -20,6 +35,14 @@ impl Query {
     /// Whether a flag is `1` or `true`, under any of its names: the kubelet's own or the API's.
     pub fn flag(&self, names: &[&str]) -> bool {
         names.iter().any(|name| matches!(self.get(name), Some("1" | "true" | "True" | "TRUE")))
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Query {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self::parse(parts.uri.query().unwrap_or_default()))
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use axum::response::Response;
 use cri::{RuntimeService, v1};
 use http::StatusCode;
 use kubelet_base::names;
 use serde_json::{Value, json};
 
-use super::{Answer, text};
+use super::responses::text;
 
-pub async fn serve(runtime: &dyn RuntimeService) -> Answer {
+pub async fn serve(runtime: &dyn RuntimeService) -> Response {
     match tokio::try_join!(runtime.list_pod_sandboxes(None), runtime.list_containers(None)) {
         Ok((sandboxes, containers)) => super::json(&list(&sandboxes, &containers)),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),

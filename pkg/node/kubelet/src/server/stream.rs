@@ -3,27 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
 use cri::v1;
-use http::{Request, StatusCode};
-use hyper::body::Incoming;
+use http::StatusCode;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 
-use super::query::Query;
-use super::{Answer, Context, channels, text, tunnel, upgrade};
-use crate::runtime::{PodRuntimeStatus, State, observe};
+use super::context::Context;
+use super::query::{ContainerPath, Query};
+use super::responses::text;
+use super::{channels, tunnel, upgrade};
+use crate::runtime::{self, PodRuntimeStatus, observe};
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The pod, and the id of its running container with this name.
-async fn running(
-    context: &Context,
-    namespace: &str,
-    pod: &str,
-    container: &str,
-) -> Result<(Arc<Pod>, String), Box<Answer>> {
+async fn running(context: &Context, path: &ContainerPath) -> Result<(Arc<Pod>, String), Box<Response>> {
+    let ContainerPath { namespace, pod, container } = path;
     let (found, runtime) = observed(context, namespace, pod).await?;
-    match runtime.find(container).filter(|c| c.state == State::Running) {
+    match runtime.find(container).filter(|c| c.state == runtime::State::Running) {
         Some(running) => Ok((found, running.id.clone())),
         None if found.find_container(container).is_none() => {
             Err(Box::new(text(StatusCode::NOT_FOUND, &format!("container {container} is not valid for pod {pod}"))))
@@ -35,7 +34,11 @@ async fn running(
     }
 }
 
-async fn observed(context: &Context, namespace: &str, pod: &str) -> Result<(Arc<Pod>, PodRuntimeStatus), Box<Answer>> {
+async fn observed(
+    context: &Context,
+    namespace: &str,
+    pod: &str,
+) -> Result<(Arc<Pod>, PodRuntimeStatus), Box<Response>> {
     let kubelet = &context.kubelet;
     let Some(found) = kubelet.find_pod(namespace, pod) else {
         return Err(Box::new(text(StatusCode::NOT_FOUND, "pod does not exist")));
@@ -47,7 +50,7 @@ async fn observed(context: &Context, namespace: &str, pod: &str) -> Result<(Arc<
     }
 }
 
-fn failed(error: &cri::Error) -> Answer {
+fn failed(error: &cri::Error) -> Response {
     text(StatusCode::INTERNAL_SERVER_ERROR, &error.message())
 }
 
@@ -60,7 +63,7 @@ pub struct Streams {
 
 impl Streams {
     /// Accepts both the kubelet's own names of these parameters and the API's.
-    fn of(query: &Query) -> Result<Self, Box<Answer>> {
+    fn of(query: &Query) -> Result<Self, Box<Response>> {
         let tty = query.flag(&["tty"]);
         let streams = Self {
             stdin: query.flag(&["input", "stdin"]),
@@ -78,16 +81,14 @@ impl Streams {
 }
 
 pub async fn exec(
-    context: &Context,
-    namespace: &str,
-    pod: &str,
-    container: &str,
-    query: &Query,
-    request: Request<Incoming>,
-) -> Answer {
+    State(context): State<Arc<Context>>,
+    Path(path): Path<ContainerPath>,
+    query: Query,
+    request: Request,
+) -> Response {
     let opened = async {
-        let streams = Streams::of(query)?;
-        let (_, container_id) = running(context, namespace, pod, container).await?;
+        let streams = Streams::of(&query)?;
+        let (_, container_id) = running(&context, &path).await?;
         let asked = v1::ExecRequest {
             container_id,
             cmd: query.all("command"),
@@ -102,18 +103,16 @@ pub async fn exec(
 }
 
 pub async fn attach(
-    context: &Context,
-    namespace: &str,
-    pod: &str,
-    container: &str,
-    query: &Query,
-    request: Request<Incoming>,
-) -> Answer {
+    State(context): State<Arc<Context>>,
+    Path(path): Path<ContainerPath>,
+    query: Query,
+    request: Request,
+) -> Response {
     let opened = async {
-        let streams = Streams::of(query)?;
-        let (found, container_id) = running(context, namespace, pod, container).await?;
+        let streams = Streams::of(&query)?;
+        let (found, container_id) = running(&context, &path).await?;
         // The container decides whether it has a terminal, not the client.
-        let tty = found.find_container(container).and_then(|c| c.tty).unwrap_or(false);
+        let tty = found.find_container(&path.container).and_then(|c| c.tty).unwrap_or(false);
         let streams = Streams { stderr: streams.stderr && !tty, tty, ..streams };
         let asked = v1::AttachRequest {
             container_id,
@@ -128,7 +127,7 @@ pub async fn attach(
 }
 
 /// Connects the client to the streams at the runtime's URL.
-async fn connect(opened: Result<(String, Streams), Box<Answer>>, request: Request<Incoming>) -> Answer {
+async fn connect(opened: Result<(String, Streams), Box<Response>>, request: Request) -> Response {
     match opened {
         Ok((url, streams)) if channels::is_wanted(request.headers()) => channels::serve(&url, streams, request).await,
         Ok((url, _)) => upgrade::pass_on(&url, request).await,
@@ -137,14 +136,14 @@ async fn connect(opened: Result<(String, Streams), Box<Answer>>, request: Reques
 }
 
 pub async fn port_forward(
-    context: &Context,
-    namespace: &str,
-    pod: &str,
-    query: &Query,
-    request: Request<Incoming>,
-) -> Answer {
+    State(context): State<Arc<Context>>,
+    Path(path): Path<ContainerPath>,
+    query: Query,
+    request: Request,
+) -> Response {
     let opened = async {
-        let (_, runtime) = observed(context, namespace, pod).await?;
+        let ContainerPath { namespace, pod, .. } = &path;
+        let (_, runtime) = observed(&context, namespace, pod).await?;
         let Some(sandbox) = runtime.ready_sandbox() else {
             let message = format!("unable to do port forwarding: pod {pod} has no running sandbox");
             return Err(Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, &message)));
@@ -163,9 +162,9 @@ pub async fn port_forward(
 }
 
 /// Runs a command without streaming and returns its output.
-pub async fn run(context: &Context, namespace: &str, pod: &str, container: &str, query: &Query) -> Answer {
+pub async fn run(State(context): State<Arc<Context>>, Path(path): Path<ContainerPath>, query: Query) -> Response {
     let command = query.get("cmd").unwrap_or_default().split(' ').map(str::to_owned).collect();
-    let (_, id) = match running(context, namespace, pod, container).await {
+    let (_, id) = match running(&context, &path).await {
         Ok(found) => found,
         Err(answer) => return *answer,
     };

@@ -1,11 +1,12 @@
 //! Forwards upgraded connections: the client's request goes to the runtime's streaming server, and its response comes
 //! back. From then on bytes are copied in both directions.
 
+use axum::extract::Request;
+use axum::response::Response;
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
-use http::{Request, Response, StatusCode, Uri};
+use http::{StatusCode, Uri};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -13,7 +14,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use super::{Answer, full, text};
+use super::responses::text;
 
 /// The maximum size of a response that refuses the upgrade.
 const REFUSAL_BYTES_MAX: usize = 64 * 1024;
@@ -33,7 +34,7 @@ pub fn offered(headers: &HeaderMap) -> Vec<String> {
 }
 
 /// Forwards the request to the streaming server at `url`.
-pub async fn pass_on(url: &str, mut request: Request<Incoming>) -> Answer {
+pub async fn pass_on(url: &str, mut request: Request) -> Response {
     if !is_upgrade(request.headers()) {
         return text(StatusCode::BAD_REQUEST, "Upgrade request required");
     }
@@ -74,7 +75,7 @@ fn forwarded(headers: &HeaderMap) -> HeaderMap {
 
 enum Opened {
     Upgraded(Upgraded, HeaderMap),
-    Refused(Answer),
+    Refused(Response),
 }
 
 /// The runtime's streaming server did not respond to an upgrade request.
@@ -111,7 +112,7 @@ async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<Ope
         let status = answer.status();
         let body = Limited::new(answer.into_body(), REFUSAL_BYTES_MAX).collect().await;
         let body = body.map(|b| b.to_bytes()).unwrap_or_default();
-        let mut refusal = Response::new(full(body));
+        let mut refusal = Response::new(body.into());
         *refusal.status_mut() = status;
         return Ok(Opened::Refused(refusal));
     }
@@ -119,7 +120,7 @@ async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<Ope
 }
 
 /// Opens a SPDY connection with this protocol to the streaming server, or returns the answer for the client.
-pub async fn open_spdy(url: &str, protocol: &'static str) -> Result<TokioIo<Upgraded>, Box<Answer>> {
+pub async fn open_spdy(url: &str, protocol: &'static str) -> Result<TokioIo<Upgraded>, Box<Response>> {
     let mut headers = upgrade_to("SPDY/3.1");
     headers.insert("x-stream-protocol-version", HeaderValue::from_static(protocol));
     match open(url, http::Method::POST, headers).await {
@@ -131,10 +132,10 @@ pub async fn open_spdy(url: &str, protocol: &'static str) -> Result<TokioIo<Upgr
 
 /// Accepts the client's WebSocket with this protocol, and runs `serve` on it.
 pub fn accept_websocket<F: Future<Output = ()> + Send>(
-    mut request: Request<Incoming>,
+    mut request: Request,
     protocol: &'static str,
     serve: impl FnOnce(WebSocketStream<TokioIo<Upgraded>>) -> F + Send + 'static,
-) -> Answer {
+) -> Response {
     let key = request.headers().get(header::SEC_WEBSOCKET_KEY).map(|key| derive_accept_key(key.as_bytes()));
     let Some(Ok(key)) = key.map(HeaderValue::try_from) else {
         return text(StatusCode::BAD_REQUEST, "Sec-WebSocket-Key is missing");
@@ -157,13 +158,13 @@ fn upgrade_to(protocol: &'static str) -> HeaderMap {
     headers.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect()
 }
 
-pub fn bad_gateway(error: &dyn std::fmt::Display) -> Answer {
+pub fn bad_gateway(error: &dyn std::fmt::Display) -> Response {
     text(StatusCode::BAD_GATEWAY, &format!("container runtime's streaming server: {error}"))
 }
 
 /// A response with status 101 and these headers.
-fn switching(headers: HeaderMap) -> Answer {
-    let mut answer = Response::new(full(Bytes::new()));
+fn switching(headers: HeaderMap) -> Response {
+    let mut answer = Response::default();
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = headers;
     answer

@@ -1,0 +1,133 @@
+//! The paths of the kubelet's API. Requests arrive here after authentication and authorization.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use axum::routing::{MethodRouter, any, get, post, put};
+use http::{Method, StatusCode, Uri};
+use tower::ServiceExt as _;
+
+use super::context::Context;
+use super::query::{ContainerPath, Query};
+use super::responses::{json, metrics, text};
+use super::{cadvisor, configz, local_volumes, logs, node_logs, node_metrics, running_pods, stream};
+
+type ServerState = State<Arc<Context>>;
+
+fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<Context>>)> {
+    vec![
+        (&["/healthz", "/healthz/ping", "/healthz/log", "/healthz/syncloop"], get("ok")),
+        (&["/logs", "/logs/{*file}"], get(node_log)),
+        (&["/configz"], get(async |state: ServerState| json(&configz::render(&state.kubelet.config)))),
+        (&["/pods"], get(pods)),
+        (&["/runningpods"], get(async |state: ServerState| running_pods::serve(&*state.kubelet.runtime).await)),
+        (&["/metrics"], get(async |state: ServerState| metrics(node_metrics::render(&state.kubelet).await))),
+        (&["/metrics/slis"], get(async || metrics(component_base::metrics::PING_SLI.to_owned()))),
+        (&["/metrics/resource"], get(resource_metrics)),
+        (&["/metrics/cadvisor"], get(cadvisor_metrics)),
+        (&["/metrics/probes"], get(async || metrics(String::new()))),
+        (&["/stats/summary"], any(async |state: ServerState| json(&state.stats.summary(&state.kubelet).await))),
+        (&["/containerLogs/{namespace}/{pod}/{container}"], get(container_log)),
+        (&["/exec/{namespace}/{pod}/{container}", "/exec/{namespace}/{pod}/{uid}/{container}"], any(stream::exec)),
+        (
+            &["/attach/{namespace}/{pod}/{container}", "/attach/{namespace}/{pod}/{uid}/{container}"],
+            any(stream::attach),
+        ),
+        (&["/run/{namespace}/{pod}/{container}", "/run/{namespace}/{pod}/{uid}/{container}"], post(stream::run)),
+        (&["/portForward/{namespace}/{pod}", "/portForward/{namespace}/{pod}/{uid}"], any(stream::port_forward)),
+        (&["/localVolumes", "/localVolumes/{*directory}"], put(local_volume).delete(local_volume)),
+    ]
+}
+
+pub fn router() -> Router<Arc<Context>> {
+    let mut router = Router::new();
+    for (paths, handler) in routes() {
+        for path in paths {
+            router = router.route(path, handler.clone());
+        }
+    }
+    let not_found = async || text(StatusCode::NOT_FOUND, "404 page not found");
+    router.fallback(not_found).method_not_allowed_fallback(not_found)
+}
+
+/// Ignores further slashes at both ends of the path, as the authorizer does.
+pub async fn dispatch(router: Router, mut request: Request) -> Response {
+    let uri = request.uri();
+    if let Ok(trimmed) = format!("/{}?{}", uri.path().trim_matches('/'), uri.query().unwrap_or_default()).parse() {
+        *request.uri_mut() = trimmed;
+    }
+    let Ok(response) = router.oneshot(request).await;
+    response
+}
+
+/// The segments after the first. They stay encoded, so that none contains a slash.
+fn tail(uri: &Uri) -> Vec<&str> {
+    uri.path().split('/').skip(2).collect()
+}
+
+async fn node_log(uri: Uri, query: Query) -> Response {
+    node_logs::serve(node_logs::FOLDER.as_ref(), &tail(&uri), &query)
+}
+
+async fn container_log(state: ServerState, Path(path): Path<ContainerPath>, query: Query) -> Response {
+    logs::serve(&state, &path.namespace, &path.pod, &path.container, &query).await
+}
+
+async fn local_volume(state: ServerState, method: Method, uri: Uri, query: Query) -> Response {
+    local_volumes::serve(&state, &method, &tail(&uri), &query).await
+}
+
+async fn resource_metrics(state: ServerState) -> Response {
+    metrics(state.stats.resource_metrics(&state.kubelet).await)
+}
+
+async fn cadvisor_metrics(state: ServerState) -> Response {
+    metrics(cadvisor::render(&state.kubelet, &state.stats.samples(&state.kubelet).await))
+}
+
+async fn pods(state: ServerState) -> Response {
+    let with_status = |pod: Arc<k8s_openapi::api::core::v1::Pod>| {
+        use kubelet_base::pod::PodExt as _;
+        let mut pod = (*pod).clone();
+        pod.status = state.kubelet.statuses.get(pod.uid()).or(pod.status);
+        pod
+    };
+    let items: Vec<_> = state.kubelet.pods().into_iter().map(with_status).collect();
+    json(&serde_json::json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items}))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Extension;
+    use axum::body::Body;
+
+    use super::*;
+    use crate::server::auth::subresources;
+
+    #[tokio::test]
+    async fn the_router_and_the_authorizer_read_each_path_alike() {
+        let patterns: Vec<&str> = routes().into_iter().flat_map(|(paths, _)| paths.iter().copied()).collect();
+        let echo =
+            patterns.iter().fold(Router::new(), |router, pattern| router.route(pattern, any(Extension(*pattern))));
+        let route_of = async |path: &str| {
+            let response = dispatch(echo.clone(), Request::get(path).body(Body::empty()).unwrap()).await;
+            response.extensions().get::<&str>().copied()
+        };
+        for pattern in patterns {
+            let path = pattern.replace(['{', '*', '}'], "");
+            for same in [path.clone(), format!("{path}/"), format!("/{path}")] {
+                assert_eq!(route_of(&same).await, Some(pattern), "{same}");
+                assert_eq!(subresources(&same), subresources(pattern), "{same}");
+            }
+            let encoded = format!("/%{:x}{}", path.as_bytes()[1], &path[2..]);
+            let detours =
+                ["/metrics/..", "/logs/..", "/stats/%2e%2e", "/pods%2f..", "/."].map(|start| format!("{start}{path}"));
+            for odd in detours.into_iter().chain([encoded, path.to_uppercase()]) {
+                assert!(route_of(&odd).await.is_none_or(|route| subresources(route) == subresources(&odd)), "{odd}");
+            }
+        }
+    }
+}
