@@ -8,11 +8,8 @@ use std::path::{Path, PathBuf};
 /// Crates that still have circles, with the number of modules in them. These numbers may only shrink; new crates have
 /// none.
 const ALLOWED: &[(&str, usize, &str)] = &[
-    ("pkg/base/apimachinery", 2, "field owners follow patches, and apply patches need the owners"),
     ("pkg/base/cel", 9, "values compare and print themselves with functions of the library"),
-    ("pkg/node/cri", 3, "containerd's own API completes the CRI service"),
     ("pkg/store/mvcc", 2, "the change feed reads the store that feeds it"),
-    ("pkg/store/storage", 3, "lists and updates are methods of the storage"),
 ];
 
 /// The top-level modules that each top-level module imports.

@@ -1,7 +1,7 @@
 //! Checks the types of the fields that the `scale` endpoint of a custom kind reads.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::managed::{go_text, go_type};
+use apimachinery::go_format::{go_text, go_type};
 use apimachinery::tree::Tree;
 use serde_json::Value;
 

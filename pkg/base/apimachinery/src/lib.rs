@@ -12,6 +12,7 @@ pub mod duration;
 pub mod extended_resources;
 pub mod field;
 pub mod fields;
+pub mod go_format;
 pub mod gvk;
 pub mod image;
 pub mod intstr;

@@ -8,7 +8,7 @@ use tonic::transport::Channel;
 
 use crate::containerd::{Containerd, in_namespace};
 use crate::containerd_proto::events as wire;
-use crate::service::{EventStream, Result};
+use crate::service::{Event, EventKind, EventStream, Result};
 use crate::{Error, v1};
 
 /// The time limit for subscribing to containerd's events.
@@ -18,23 +18,6 @@ const MARK_AGAIN: Duration = Duration::from_millis(20);
 const MARK: &str = "/coracle/subscribed";
 /// A runtime that rejects the call does so within this time.
 const REFUSAL: Duration = Duration::from_secs(1);
-
-/// The kind of event. Only exits and out-of-memory kills need reporting; all other changes result from our own calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventKind {
-    Created,
-    Started,
-    Exited,
-    OutOfMemory,
-    Deleted,
-}
-
-/// An event of a container or sandbox (the runtime does not say which).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
-    pub container_id: String,
-    pub kind: EventKind,
-}
 
 /// CRI's own events, for runtimes other than containerd: after a reconnect, containerd 1.7 loses one to the dead
 /// connection.

@@ -15,8 +15,7 @@ pub mod setup;
 
 pub use client::Remote;
 pub use error::Error;
-pub use events::{Event, EventKind};
-pub use service::{EventStream, ImageService, RuntimeService};
+pub use service::{Event, EventKind, EventStream, ImageService, RuntimeService};
 
 /// The messages of CRI v1, generated from `api/cri/runtime.proto`.
 #[allow(clippy::all, rust_2018_idioms, missing_docs)]

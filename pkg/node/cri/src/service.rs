@@ -7,7 +7,24 @@ use futures::stream::BoxStream;
 
 use crate::containerd::Lease;
 pub use crate::error::Result;
-use crate::{Event, v1};
+use crate::v1;
+
+/// The kind of event. Only exits and out-of-memory kills need reporting; all other changes result from our own calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventKind {
+    Created,
+    Started,
+    Exited,
+    OutOfMemory,
+    Deleted,
+}
+
+/// An event of a container or sandbox (the runtime does not say which).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    pub container_id: String,
+    pub kind: EventKind,
+}
 
 /// Live events. After an error the stream ends; the caller then subscribes again and checks everything once.
 pub type EventStream = BoxStream<'static, Result<Event>>;

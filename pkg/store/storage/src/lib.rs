@@ -19,6 +19,7 @@
 mod attributes;
 mod encodings;
 mod encryption;
+mod error;
 mod group;
 mod list;
 mod object;
@@ -31,14 +32,15 @@ mod watch;
 
 pub use attributes::{Attributes, StoredAttributes};
 pub use encryption::{Encryption, key_ids_in};
+pub use error::StorageError;
 pub use list::{At, ListOptions, Page, Predicate};
 pub use mvcc::{EventKind, Revision};
-pub use object::{NewObject, StoredObject};
+pub use object::{Companion, NewObject, StoredObject};
 pub use raft::{
     Answerer, AskError, EraseError, Integrity, Member, OpenError, PEER_SERVER_NAME, PacketLoss, PeerConfig, Problem,
     Roster, StateReport, Timing, Verified, verify,
 };
 pub use resource_version::{InvalidResourceVersion, ResourceVersion};
-pub use storage::{Config, Statistics, Storage, StorageError};
-pub use update::{Change, Companion, Outcome, UpdateError};
+pub use storage::{Config, Statistics, Storage};
+pub use update::{Change, Outcome, UpdateError};
 pub use watch::{Watch, WatchEnd, WatchEvent};

@@ -213,6 +213,17 @@ impl StoredObject {
     }
 }
 
+/// A change of another object that happens together with a write or not at all.
+#[derive(Clone, Debug)]
+pub enum Companion {
+    /// Its key must still be free.
+    Create { key: String, object: NewObject },
+    /// It must still have the version `seen`.
+    Replace { seen: StoredObject, object: NewObject },
+    /// It must still have the version `seen`.
+    Delete { seen: StoredObject },
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -2,18 +2,7 @@ use futures::future::BoxFuture;
 use mvcc::Precondition;
 
 use crate::storage::{Beaten, absent, delete};
-use crate::{NewObject, Storage, StorageError, StoredObject};
-
-/// A change of another object that happens together with a write or not at all.
-#[derive(Clone, Debug)]
-pub enum Companion {
-    /// Its key must still be free.
-    Create { key: String, object: NewObject },
-    /// It must still have the version `seen`.
-    Replace { seen: StoredObject, object: NewObject },
-    /// It must still have the version `seen`.
-    Delete { seen: StoredObject },
-}
+use crate::{Companion, NewObject, Storage, StorageError, StoredObject};
 
 /// The change that an update makes.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! The types of patches, as functions of the current object.
 
 use apimachinery::decode::{ContentType, decode as decode_bytes};
-use apimachinery::managed::go_text;
+use apimachinery::go_format::go_text;
 use apimachinery::patch::{JsonPatch, PatchType, merge_patch, strategic};
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use bytes::Bytes;

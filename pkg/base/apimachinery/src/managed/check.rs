@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::element::{Path, PathElement};
 use super::shape::{Shape, Types};
 use crate::decode::STRICT_ERRORS_MAX;
+use crate::go_format::{go_text, go_type};
 use crate::patch::{ScalarKind, TypeId, ValueType};
 
 /// Errors in a configuration, in upstream's words.
@@ -147,19 +148,6 @@ fn misfit(kind: ScalarKind, value: &Value) -> Option<String> {
     }
 }
 
-/// The Go type of a decoded value.
-pub fn go_type(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "<nil>",
-        Value::String(_) => "string",
-        Value::Bool(_) => "bool",
-        Value::Number(number) if number.is_f64() => "float64",
-        Value::Number(_) => "int64",
-        Value::Array(_) => "[]interface {}",
-        Value::Object(_) => "map[string]interface {}",
-    }
-}
-
 /// A decoded value in Go syntax.
 fn go_syntax(value: &Value) -> String {
     match value {
@@ -172,19 +160,5 @@ fn go_syntax(value: &Value) -> String {
             format!("map[string]interface {{}}{{{}}}", entries.join(", "))
         }
         scalar => scalar.to_string(),
-    }
-}
-
-/// A tree as Go prints it: `map[spec:map[replicas:x]]`.
-pub fn go_text(value: &Value) -> String {
-    match value {
-        Value::Null => "<nil>".to_owned(),
-        Value::String(text) => text.clone(),
-        Value::Bool(_) | Value::Number(_) => value.to_string(),
-        Value::Array(items) => format!("[{}]", items.iter().map(go_text).collect::<Vec<_>>().join(" ")),
-        Value::Object(map) => {
-            let entries: Vec<String> = map.iter().map(|(key, value)| format!("{key}:{}", go_text(value))).collect();
-            format!("map[{}]", entries.join(" "))
-        }
     }
 }

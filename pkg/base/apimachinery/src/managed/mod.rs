@@ -32,7 +32,6 @@ mod updater;
 mod tests;
 
 pub use apply::{Applied, apply};
-pub use check::{go_text, go_type};
 pub use conflict::Conflicts;
 pub use element::{Path, PathElement};
 pub use entry::{Entry, Managers, Operation};

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::schema::{MergeField, MergeSchema, TypeId, ValueType};
 use super::strategic_order::{check_order, normalize_order, partition};
-use crate::managed::go_text;
+use crate::go_format::go_text;
 use crate::status::{ApiError, ApiResult};
 
 const DIRECTIVE: &str = "$patch";

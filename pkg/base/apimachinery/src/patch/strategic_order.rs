@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use serde_json::Value;
 
 use super::strategic::failed;
-use crate::managed::go_text;
+use crate::go_format::go_text;
 use crate::status::ApiResult;
 
 /// The identity of an item: the value of the merge key, or the item itself.
