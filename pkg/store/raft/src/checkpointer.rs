@@ -24,15 +24,21 @@ pub(crate) async fn keep_checkpointing(core: Arc<Core>) {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(crate) enum CheckpointTaskError {
+    Interrupted(#[from] tokio::task::JoinError),
+    Write(#[from] crate::checkpoint::CheckpointError),
+    RaftStopped(#[from] openraft::errors::Fatal<crate::types::TypeConfig>),
+}
+
 /// Writes a checkpoint and lets openraft drop the log before it.
-pub(crate) async fn checkpoint(core: &Core) -> Result<(), String> {
+pub(crate) async fn checkpoint(core: &Core) -> Result<(), CheckpointTaskError> {
     let machine = core.machine.clone();
-    let written = tokio::task::spawn_blocking(move || machine.write_checkpoint()).await;
-    let written = written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-    if written {
+    if tokio::task::spawn_blocking(move || machine.write_checkpoint()).await?? {
         let raft = core.raft.clone();
         let telling = complete(async move { raft.trigger().snapshot().await });
-        telling.await.map_err(|error| error.to_string())?;
+        telling.await?;
     }
     Ok(())
 }

@@ -341,7 +341,7 @@ impl Node {
 
     /// Writes a checkpoint now, so that the next start has no log to replay.
     #[cfg(test)]
-    pub(crate) async fn checkpoint(&self) -> Result<(), String> {
+    pub(crate) async fn checkpoint(&self) -> Result<(), crate::checkpointer::CheckpointTaskError> {
         crate::checkpointer::checkpoint(&self.core).await
     }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Choice, Operation, OutOfRange, Precondition, Revision, Store, Transaction};
+use mvcc::{Choice, Operation, Precondition, Revision, Store, Transaction};
 use raft::{Node, OpenError, PeerConfig, ProposeError, Timing};
 
 use crate::{

@@ -131,21 +131,33 @@ impl CredentialProviders {
     }
 }
 
+/// The output of a provider has passwords, so no message quotes it.
+#[derive(Debug, thiserror::Error)]
+enum ProviderCallError {
+    #[error("no answer in time")]
+    TimedOut(#[from] tokio::time::error::Elapsed),
+    #[error(transparent)]
+    Run(#[from] std::io::Error),
+    #[error("its output is not a CredentialProviderResponse")]
+    Output,
+    #[error("unknown cacheKeyType")]
+    CacheKeyType,
+}
+
 impl Provider {
-    async fn logins(&self, image: &str) -> Result<Logins, String> {
+    async fn logins(&self, image: &str) -> Result<Logins, ProviderCallError> {
         let keys = [("Image", image), ("Registry", split_registry(image).0), ("Global", "")];
         let (mut cache, now) = (self.cache.lock().await, Instant::now());
         cache.retain(|_, (until, _)| *until > now);
         if let Some((_, logins)) = keys.iter().find_map(|(_, key)| cache.get(*key)) {
             return Ok(logins.clone());
         }
-        let output = tokio::time::timeout(RUN_TIMEOUT, self.run(image)).await.map_err(|_| "no answer in time")?;
-        let output = output.map_err(|error| error.to_string())?;
-        // The output has passwords, so no message quotes it.
+        let output = tokio::time::timeout(RUN_TIMEOUT, self.run(image)).await??;
         let response =
             serde_json::from_slice(&output).ok().filter(|one: &Response| one.kind == "CredentialProviderResponse");
-        let response = response.ok_or("its output is not a CredentialProviderResponse")?;
-        let (_, key) = keys.iter().find(|(kind, _)| *kind == response.cache_key_type).ok_or("unknown cacheKeyType")?;
+        let response = response.ok_or(ProviderCallError::Output)?;
+        let (_, key) =
+            keys.iter().find(|(kind, _)| *kind == response.cache_key_type).ok_or(ProviderCallError::CacheKeyType)?;
         let lifetime = duration(response.cache_duration.as_ref().unwrap_or(&self.settings.default_cache_duration));
         let logins = response.auth.unwrap_or_default();
         if let Some(until) = now.checked_add(lifetime.unwrap_or_default()).filter(|_| cache.len() < CACHED_MAX) {
