@@ -155,6 +155,7 @@ impl Images {
     }
 
     /// Ensures that a container's image is present, without waiting for a pull.
+    #[tracing::instrument(level = "debug", name = "ensure_image", skip_all)]
     pub async fn ensure(
         self: &Arc<Self>,
         pod: &Pod,

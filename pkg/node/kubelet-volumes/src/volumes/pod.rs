@@ -119,6 +119,7 @@ pub struct PodVolumes {
 impl PodVolumes {
     /// Sets up or updates all volumes that containers use. Returns when content must be renewed (such as tokens), if
     /// ever.
+    #[tracing::instrument(level = "debug", name = "set_up_volumes", skip_all)]
     pub async fn set_up(&mut self, context: &Context<'_>) -> Result<Option<Timestamp>, Troubles> {
         let missing = self.missing(context.pod).join(" ");
         let late = format!(

@@ -96,6 +96,7 @@ pub struct Session<'a> {
 
 impl Session<'_> {
     /// Starts or restarts `container`. Returns its new id.
+    #[tracing::instrument(level = "debug", name = "start_container", skip_all, fields(container = container.name))]
     pub async fn start(&self, container: &Container) -> Result<String, NotStarted> {
         self.check_backoff(container)?;
         self.volume_images(container).await?;

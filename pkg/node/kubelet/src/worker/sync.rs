@@ -281,6 +281,7 @@ impl Worker {
         Ok(id)
     }
 
+    #[tracing::instrument(level = "debug", name = "run_sandbox", skip_all)]
     async fn run_sandbox(&self, pod: &Pod, config: &v1::PodSandboxConfig) -> Result<String, SandboxError> {
         let path = crate::logs::log_directory(pod);
         std::fs::create_dir_all(&path).map_err(|source| SandboxError::LogDirectory { path, source })?;
