@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mvcc::{Choice, Operation, Precondition, Revision, Store, Transaction};
-use raft::{Node, OpenError, PeerConfig, ProposeError, Timing};
+use raft::{Node, OpenError, PeerConfig, Timing};
 
 use crate::{
     At, Companion, Encryption, ListOptions, NewObject, Page, StorageError, StoredAttributes, StoredObject, Watch, list,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::{Method, Request, header};
+use http::{HeaderMap, Method, header};
 use k8s_openapi::api::authentication::v1::TokenReview;
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
 use kube::Api;
@@ -63,11 +63,11 @@ impl Auth {
         }
     }
 
-    pub async fn authenticate<B>(&self, peer: Option<User>, request: &Request<B>) -> Option<User> {
+    pub async fn authenticate(&self, peer: Option<User>, headers: &HeaderMap) -> Option<User> {
         if peer.is_some() {
             return peer;
         }
-        let header = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
+        let header = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
         let token = header.strip_prefix("Bearer ").or_else(|| header.strip_prefix("bearer "))?.trim();
         let key: [u8; 32] = Sha256::digest(token).into();
         if let Some(known) = cached(&self.tokens, &key) {

@@ -4,9 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use axum::extract::Request;
+use axum::response::Response;
 use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
-use http::{HeaderMap, Request};
-use hyper::body::Incoming;
+use http::HeaderMap;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -14,7 +15,6 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
-use super::Answer;
 use super::spdy::{self, Frame};
 use super::stream::Streams;
 use super::upgrade::{accept_websocket, bad_gateway, offered, open_spdy};
@@ -35,7 +35,7 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
     offered(headers).iter().any(|protocol| protocol == PROTOCOL)
 }
 
-pub async fn serve(url: &str, streams: Streams, request: Request<Incoming>) -> Answer {
+pub async fn serve(url: &str, streams: Streams, request: Request) -> Response {
     let mut server = match open_spdy(url, "v4.channel.k8s.io").await {
         Ok(server) => BufReader::new(server),
         Err(answer) => return *answer,

@@ -144,7 +144,7 @@ async fn handle(context: Arc<Context>, router: Router, peer: Option<auth::User>,
     if request.uri().path() == kubelet_images::peers::PATH {
         return images::serve(&context.kubelet, peer, request).await;
     }
-    let user = match context.auth.authenticate(peer, &request).await {
+    let user = match context.auth.authenticate(peer, request.headers()).await {
         Some(user) => user,
         None => return text(StatusCode::UNAUTHORIZED, "Unauthorized"),
     };

@@ -12,7 +12,7 @@ use super::responses::text;
 
 pub async fn serve(runtime: &dyn RuntimeService) -> Response {
     match tokio::try_join!(runtime.list_pod_sandboxes(None), runtime.list_containers(None)) {
-        Ok((sandboxes, containers)) => super::json(&list(&sandboxes, &containers)),
+        Ok((sandboxes, containers)) => super::responses::json(&list(&sandboxes, &containers)),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }

@@ -1,16 +1,16 @@
 //! Port forwarding for newer clients, which send SPDY inside of a WebSocket. The SPDY stream is unwrapped and forwarded
 //! to the runtime's streaming server, as if from an older client.
 
+use axum::extract::Request;
+use axum::response::Response;
 use base64::Engine as _;
 use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
-use http::{HeaderMap, Request};
-use hyper::body::Incoming;
+use http::HeaderMap;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::Answer;
 use super::upgrade::{accept_websocket, offered, open_spdy};
 
 const PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
@@ -21,7 +21,7 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
     offered(headers).iter().any(|p| p == PROTOCOL)
 }
 
-pub async fn serve(url: &str, request: Request<Incoming>) -> Answer {
+pub async fn serve(url: &str, request: Request) -> Response {
     match open_spdy(url, "portforward.k8s.io").await {
         Ok(server) => accept_websocket(request, PROTOCOL, |client| copy(client, server)),
         Err(answer) => *answer,

@@ -13,7 +13,7 @@ use futures::{Stream, stream};
 use mvcc::{Record, SnapshotBuilder};
 use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::links::{Client, Link};
 use super::{proto, wire};
