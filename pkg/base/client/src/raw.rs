@@ -33,8 +33,8 @@ fn json_request(method: &str, path: &str, body: &Value) -> Result<Request<Vec<u8
 }
 
 /// The innermost cause of an error. The outer ones only say that a request failed.
-pub fn root_cause(error: &kube::Error) -> String {
-    let mut deepest: &dyn std::error::Error = error;
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut deepest = error;
     while let Some(next) = deepest.source() {
         deepest = next;
     }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use client::raw::root_cause;
 use http::header::{HOST, TRANSFER_ENCODING};
 use http::uri::{PathAndQuery, Scheme, Uri};
 use http::{Request, Response, Version};
@@ -29,18 +30,12 @@ const IDLE_MAX: usize = 256;
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     /// The endpoint has seen nothing of the request.
-    #[error("cannot connect: {}", root_cause(.0))]
+    #[error("cannot connect: {}", root_cause(.0.as_ref()))]
     Unreachable(BoxError),
-    #[error("no response: {}", root_cause(.0))]
+    #[error("no response: {}", root_cause(.0.as_ref()))]
     Interrupted(BoxError),
     #[error("no response in time")]
     Slow,
-}
-
-/// The outer errors only say that a request failed.
-fn root_cause(error: &BoxError) -> String {
-    let outer: &dyn std::error::Error = &**error;
-    std::iter::successors(Some(outer), |error| error.source()).last().unwrap_or(outer).to_string()
 }
 
 type Http1Client<C> = Client<TolerantConnector<C>, RequestBody>;

@@ -1,6 +1,7 @@
 //! Sends a question to an extender, and limits the time and the size of its answer.
 
 use bytes::Bytes;
+use client::raw::root_cause;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -59,13 +60,4 @@ impl Connection {
         let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {:?}", extender.timeout).into()));
         answer.map_err(|cause| ExtenderError::Request { verb: verb.to_owned(), url, cause })
     }
-}
-
-/// The innermost cause of an error. The outer ones only say that a request failed.
-fn root_cause(error: &Error) -> String {
-    let mut deepest: &dyn std::error::Error = error;
-    while let Some(next) = deepest.source() {
-        deepest = next;
-    }
-    deepest.to_string()
 }

@@ -58,10 +58,10 @@ fn all(registries: &Registries) -> BTreeMap<String, String> {
 }
 
 /// The hosts that containerd asks for the images of a registry, in order. The file may be the user's own.
-pub fn asked_for(folder: &Path, registry: &str) -> Vec<String> {
+pub fn asked_for(root: &Path, registry: &str) -> Vec<String> {
     let escaped = registry.rsplit_once(':').map(|(host, port)| format!("{host}_{port}_"));
     let names = escaped.as_deref().into_iter().chain([registry, "_default"]);
-    let directory = names.map(|name| folder.join(name)).find(|directory| directory.exists());
+    let directory = names.map(|name| root.join(name)).find(|directory| directory.exists());
     let file: toml::Table =
         directory.and_then(|directory| fs::read_to_string(directory.join(FILE)).ok()?.parse().ok()).unwrap_or_default();
     let mirrors = file.get("host").and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
