@@ -43,7 +43,8 @@ pub fn complete(definitions: &Definitions, facts: &Facts, group_versions: &[(Str
         let gvk = |kind: &str| gvk_value(&root.group, &root.version, kind);
         gvks.entry(root.definition.clone()).or_default().push(gvk(&root.kind));
         if is_listed(root) {
-            let (name, kind) = (format!("{}List", root.definition), format!("{}List", root.kind));
+            let name = format!("{}List", root.definition);
+            let kind = format!("{}List", root.kind);
             schemas.insert(name.clone(), list_schema(&root.definition, &root.kind));
             gvks.entry(name).or_default().push(gvk(&kind));
         }
@@ -146,7 +147,8 @@ pub fn schema_ref(definition: &str) -> String {
 
 /// Returns the schemas that `document` references, directly or indirectly.
 pub fn referenced(document: &Value, schemas: &Schemas) -> Map<String, Value> {
-    let (mut found, mut open) = (BTreeSet::new(), Vec::new());
+    let mut found = BTreeSet::new();
+    let mut open = Vec::new();
     collect(document, &mut open);
     while let Some(name) = open.pop() {
         if let Some(schema) = schemas.get(&name).filter(|_| found.insert(name.clone())) {

@@ -243,7 +243,9 @@ fn render_untyped(name: &str, facts: &Facts) -> String {
     let mut out = format!("T\t{name}\t-\n");
     for (field, place) in facts.places(name) {
         let required = if field == "items" { "r" } else { "" };
-        let (shape, wire, unset) = (go_shape(&place.field.type_), wire(&place), unset(&place.field));
+        let shape = go_shape(&place.field.type_);
+        let wire = wire(&place);
+        let unset = unset(&place.field);
         out.push_str(&line([&field, &shape, &wire, required, "", "", "", "", "", unset, ""]));
     }
     out
@@ -257,7 +259,8 @@ fn render_roots(roots: &[Root]) -> Vec<String> {
     for root in roots {
         rows.push(row(&root.group, &root.version, &root.kind, &root.definition));
         if is_listed(root) {
-            let (kind, type_) = (format!("{}List", root.kind), format!("{}List", root.definition));
+            let kind = format!("{}List", root.kind);
+            let type_ = format!("{}List", root.definition);
             rows.push(row(&root.group, &root.version, &kind, &type_));
         }
     }

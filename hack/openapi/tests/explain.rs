@@ -81,7 +81,9 @@ fn of_kind<'a>(schemas: &'a Map<String, Value>, group: &str, version: &str, kind
 }
 
 fn walk(schemas: &Map<String, Value>, prefix: &'static str, kinds: &[(&str, &str, &str)]) -> usize {
-    let (done, open, faults) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
+    let done = BTreeSet::new();
+    let open = Vec::new();
+    let faults = BTreeSet::new();
     let mut walk = Walk { schemas, prefix, fields: 0, faults, open, done };
     for (group, version, kind) in kinds {
         match of_kind(schemas, group, version, kind) {
@@ -96,7 +98,8 @@ fn walk(schemas: &Map<String, Value>, prefix: &'static str, kinds: &[(&str, &str
 #[test]
 fn every_field_of_every_kind_is_explained() {
     let swagger = document("swagger.json");
-    let (mut all, mut fields) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut fields = 0;
     for row in apis::all() {
         for version in row.versions {
             let kind = (row.group, *version, row.kind);
@@ -119,7 +122,8 @@ fn every_field_of_every_kind_is_explained() {
 #[test]
 fn every_operation_says_what_it_does_to_which_kind() {
     let swagger = document("swagger.json");
-    let (mut ids, mut count) = (BTreeSet::new(), 0);
+    let mut ids = BTreeSet::new();
+    let mut count = 0;
     for (path, item) in swagger["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap().iter().filter(|(method, _)| *method != "parameters") {
             let id = operation["operationId"].as_str().unwrap_or_else(|| panic!("{method} {path} has no id"));

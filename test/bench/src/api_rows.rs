@@ -141,7 +141,8 @@ async fn fan_out(subject: &Subject, namespace: &str, report: &mut Report) -> any
         }));
     }
     let before = received.load(Ordering::Relaxed);
-    let (started, spent) = (Instant::now(), subject.processes.cpu_micros());
+    let started = Instant::now();
+    let spent = subject.processes.cpu_micros();
     let make = move |i: usize| {
         let body = json!({"metadata": {"name": format!("w{i:05}")}, "data": {"payload": "eA".repeat(100)}});
         (path.clone(), body.to_string())
@@ -167,7 +168,8 @@ async fn fan_out(subject: &Subject, namespace: &str, report: &mut Report) -> any
 /// Waits until all events have arrived, or none for some time: a server may drop slow watchers. Returns their number and
 /// the time of the last one.
 async fn arrived(received: &AtomicU64, before: u64, expected: u64) -> anyhow::Result<(usize, Instant)> {
-    let (mut count, mut last) = (0, Instant::now());
+    let mut count = 0;
+    let mut last = Instant::now();
     while count < expected && last.elapsed() < SILENCE {
         tokio::time::sleep(Duration::from_millis(2)).await;
         let now = received.load(Ordering::Relaxed) - before;

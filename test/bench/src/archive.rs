@@ -19,7 +19,8 @@ const WRITES: usize = 150_000;
 
 pub fn all(report: &mut Report) -> anyhow::Result<()> {
     hosts::prepare()?;
-    let (runtime, (_bucket, settings)) = (tokio::runtime::Runtime::new()?, s3::start()?);
+    let runtime = tokio::runtime::Runtime::new()?;
+    let (_bucket, settings) = s3::start()?;
     let settings = settings + &s3::recovery_key("recovery.key")?.1;
     let mut runs = [Vec::new(), Vec::new()];
     for (number, archives) in (1..).zip([false, true].repeat(ROUNDS)) {

@@ -16,7 +16,8 @@ pub fn first(report: &mut Report) -> anyhow::Result<()> {
         std::fs::remove_dir_all(&target)?;
     }
     ensure!(Command::new("cargo").arg("fetch").current_dir(&repository).status()?.success(), "crates are missing");
-    let (begun, before) = (Instant::now(), children_cpu_ticks(std::process::id())?);
+    let begun = Instant::now();
+    let before = children_cpu_ticks(std::process::id())?;
     let built = Command::new("cargo")
         .args(["build", "--profile", "fast", "-p", "coracle"])
         .current_dir(&repository)

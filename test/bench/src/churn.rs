@@ -69,7 +69,9 @@ async fn churn(cluster: &Cluster, options: &Options) -> anyhow::Result<Vec<Sampl
     let pods: Api<Pod> = Api::namespaced(client.clone(), "default");
     let mut turns = tokio::time::interval(Duration::from_mins(1) / options.pods_per_minute);
     turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (started, mut replaced, mut samples) = (Instant::now(), 0, Vec::new());
+    let started = Instant::now();
+    let mut replaced = 0;
+    let mut samples = Vec::new();
     println!("minute   pods  RSS MB  anonymous MB  history MB  Events");
     for minute in 0..=options.minutes {
         while started.elapsed().as_secs() / 60 < minute {
@@ -95,7 +97,8 @@ async fn delete_oldest(pods: &Api<Pod>) -> anyhow::Result<bool> {
 }
 
 async fn sample(cluster: &Cluster, client: &kube::Client, replaced: u32) -> anyhow::Result<Sample> {
-    let (resident, anonymous) = (rss_mb(cluster.pid())?, anonymous_mb(cluster.pid())?);
+    let resident = rss_mb(cluster.pid())?;
+    let anonymous = anonymous_mb(cluster.pid())?;
     // A whole list would itself cost the server memory.
     let first = Api::<Event>::all(client.clone()).list(&ListParams::default().limit(1)).await?;
     let events = first.metadata.remaining_item_count.unwrap_or(0) + i64::from(!first.items.is_empty());

@@ -87,7 +87,9 @@ async fn scheduled(target: &Target, size: Size, namespace: &str, report: &mut Re
     let count = size.schedule.min(size.claims);
     add_nodes(target, size).await?;
     let path = format!("/api/v1/namespaces/{namespace}/pods");
-    let (create, pod, started) = (path.clone(), pod_maker(None), Instant::now());
+    let create = path.clone();
+    let pod = pod_maker(None);
+    let started = Instant::now();
     let make = move |i: usize| {
         let volumes =
             format!(r#""volumes":[{{"name":"v","persistentVolumeClaim":{{"claimName":"c{i:06}"}}}}],"containers":"#);

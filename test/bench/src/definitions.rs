@@ -43,7 +43,8 @@ impl Definitions {
     /// Returns the definition of the kind `Thing<number>`.
     fn text(&self, number: usize) -> String {
         let spec = if number.is_multiple_of(LARGE_EVERY) { &self.pod } else { &self.service };
-        let (plural, kind) = (plural(number), format!("Thing{number}"));
+        let plural = plural(number);
+        let kind = format!("Thing{number}");
         format!(
             r#"{{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition",
             "metadata":{{"name":"{plural}.{GROUP}","labels":{{"bench":"true"}}}},
@@ -142,7 +143,8 @@ async fn served(target: &Target, number: usize) -> anyhow::Result<()> {
 pub async fn discard(target: &Target) -> anyhow::Result<()> {
     let path = format!("{DEFINITIONS}?labelSelector=bench%3Dtrue");
     crate::load::discard(target, &path).await?;
-    let (mut connection, first) = (target.connect().await?, format!("{path}&limit=1"));
+    let mut connection = target.connect().await?;
+    let first = format!("{path}&limit=1");
     let gone = async || {
         let list: Value = serde_json::from_slice(&connection.call(Method::GET, &first, "").await?)?;
         Ok(list["items"].as_array().is_none_or(Vec::is_empty))

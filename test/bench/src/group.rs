@@ -89,16 +89,19 @@ fn idle(
 ) -> anyhow::Result<()> {
     std::thread::sleep(SETTLED);
     let look = || -> anyhow::Result<(f64, f64)> {
-        let (mut bytes, mut syncs) = (0.0, 0.0);
+        let mut bytes = 0.0;
+        let mut syncs = 0.0;
         for (host, target) in servers.iter().zip(targets) {
             bytes += written_bytes(host.pid())?;
             syncs += runtime.block_on(log_syncs(target))?;
         }
         Ok((bytes, syncs))
     };
-    let (before, begun) = (look()?, Instant::now());
+    let before = look()?;
+    let begun = Instant::now();
     std::thread::sleep(Duration::from_secs(size.idle_seconds));
-    let (after, hours) = (look()?, begun.elapsed().as_secs_f64() / 3600.0);
+    let after = look()?;
+    let hours = begun.elapsed().as_secs_f64() / 3600.0;
     let each = hours * servers.len() as f64;
     let note = format!("({} s, scaled up)", size.idle_seconds);
     report.add("idle: syncs of the log, each member", name, (after.1 - before.1) / each, "/h", note.clone());

@@ -47,7 +47,8 @@ pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     cases.retain(|case| case.name.contains(&options.only));
     hosts::explained(vec![Host::start("server-1", 1)?], |hosts| {
         growth::start(&mut hosts[0])?;
-        let (host, is_over) = (&hosts[0], AtomicBool::new(false));
+        let host = &hosts[0];
+        let is_over = AtomicBool::new(false);
         let (costs, probes) = std::thread::scope(|scope| {
             let probes = PROBES.map(|(what, probe)| {
                 (
@@ -66,7 +67,8 @@ pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         for (what, times) in probes {
             let mut times = times.map_err(|_| anyhow!("a probe panicked"))?.context(what)?;
             times.sort_by(f64::total_cmp);
-            let (slow, rank) = (times.iter().filter(|time| **time >= 100.0).count(), times.len() * 999 / 1000);
+            let slow = times.iter().filter(|time| **time >= 100.0).count();
+            let rank = times.len() * 999 / 1000;
             let note = format!("(99.9 %: {:.1} ms; {slow} of {} took 100 ms or more)", times[rank], times.len());
             report.add(what, "coracle", times[times.len() - 1], "ms", note);
         }
@@ -90,7 +92,8 @@ pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 
 /// Returns the costs, the highest first.
 fn measure(host: &Host, cases: &[Case], bytes: usize) -> anyhow::Result<Vec<Cost>> {
-    let (sender, mut costs) = (Sender::new(host)?, Vec::new());
+    let sender = Sender::new(host)?;
+    let mut costs = Vec::new();
     let spent = || {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", host.pid()))?;
         anyhow::Ok(stat.split(' ').skip(13).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / 100.0)
@@ -134,8 +137,8 @@ type Probe = fn(&Host, &AtomicBool) -> anyhow::Result<Vec<f64>>;
 const PROBES: [(&str, Probe); 3] = [
     ("slowest health check", |host, is_over| {
         let [method, content_type, path] = ["GET", "application/json", "/readyz"].map(str::to_owned);
-        let (sender, case) =
-            (Sender::new(host)?, Case { name: path.clone(), method, content_type, path, body: String::new() });
+        let sender = Sender::new(host)?;
+        let case = Case { name: path.clone(), method, content_type, path, body: String::new() };
         repeat(is_over, || sender.send(&case, 0).map(drop))
     }),
     ("slowest DNS query", |host, is_over| {

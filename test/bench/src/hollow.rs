@@ -139,7 +139,8 @@ impl Node {
     /// Does with a pod what a kubelet with infinitely fast containers would do.
     async fn follow(&self, connection: &mut Connection, event: &[u8]) -> anyhow::Result<()> {
         let event: Value = serde_json::from_slice(event)?;
-        let (pod, kind) = (&event["object"], event["type"].as_str());
+        let pod = &event["object"];
+        let kind = event["type"].as_str();
         let metadata = &pod["metadata"];
         let text = |field: &str| metadata[field].as_str().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{}/pods/{}", text("namespace"), text("name"));

@@ -21,7 +21,8 @@ pub fn all(report: &mut Report) -> anyhow::Result<()> {
         hosts::start(hosts, 1, " --embedded-registry")?;
         let k = hosts[0].kubectl()?;
         let run_on = |host: &Host| -> anyhow::Result<f64> {
-            let (begun, node) = (Instant::now(), &host.name);
+            let begun = Instant::now();
+            let node = &host.name;
             k.run(&format!(r#"run {node} --image={image} --overrides='{{"spec": {{"nodeName": "{node}"}}}}'"#))?;
             k.until(Duration::from_secs(600), &format!("get pod {node} -o jsonpath={{.status.phase}}"), |phase| {
                 phase == "Running"

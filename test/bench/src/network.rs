@@ -226,7 +226,8 @@ impl Bench {
         let pod = connection.call(Method::GET, "/api/v1/namespaces/default/pods/server", "").await?;
         let pod: Value = serde_json::from_slice(&pod)?;
         let ip = pod["status"]["podIP"].as_str().context("an address")?;
-        let (path, object) = (format!("{POLICIES}/deny"), policy("deny", "server").to_string());
+        let path = format!("{POLICIES}/deny");
+        let object = policy("deny", "server").to_string();
         let mut samples = Vec::new();
         for _ in 0..REPEATS {
             let begun = Instant::now();
@@ -318,7 +319,9 @@ async fn queries(name: &str) -> anyhow::Result<Driven> {
 async fn asks(query: Vec<u8>) -> anyhow::Result<Vec<Duration>> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     socket.connect(DNS_SERVER).await?;
-    let (begun, mut latencies, mut response) = (Instant::now(), Vec::new(), [0; 512]);
+    let begun = Instant::now();
+    let mut latencies = Vec::new();
+    let mut response = [0; 512];
     while begun.elapsed() < LOAD {
         let asked = Instant::now();
         socket.send(&query).await?;

@@ -134,7 +134,8 @@ fn idle(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
     // Time until the cleanup after the pods is over.
     std::thread::sleep(Duration::from_secs(5));
     let pid = cluster.pid();
-    let (cpu, written) = (cpu_ticks(pid)?, written_bytes(pid)?);
+    let cpu = cpu_ticks(pid)?;
+    let written = written_bytes(pid)?;
     let woken = wake_ups(pid, IDLE)?;
     let seconds = IDLE.as_secs_f64();
     // Linux uses hundredths of a second on all supported architectures.
@@ -197,8 +198,10 @@ pub fn anonymous_mb(pid: u32) -> anyhow::Result<f64> {
 
 /// Counts how often a process becomes active after a pause of at least [`PAUSE`].
 fn wake_ups(pid: u32, time: Duration) -> anyhow::Result<u32> {
-    let (end, mut switches) = (Instant::now() + time, context_switches(pid)?);
-    let (mut woken, mut was_active) = (0, false);
+    let end = Instant::now() + time;
+    let mut switches = context_switches(pid)?;
+    let mut woken = 0;
+    let mut was_active = false;
     while Instant::now() < end {
         std::thread::sleep(PAUSE);
         let now = context_switches(pid)?;

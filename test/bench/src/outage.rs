@@ -101,7 +101,8 @@ impl Outage {
                 vec![leader(&hosts[0])?]
             }
             Self::LostMajority => {
-                let (leader, holder) = (leader(&hosts[0])?, load_balancer(hosts)?);
+                let leader = leader(&hosts[0])?;
+                let holder = load_balancer(hosts)?;
                 vec![leader, if holder == leader { (leader + 1) % SERVERS } else { holder }]
             }
         })
@@ -203,7 +204,8 @@ fn upgrade(hosts: &mut [Host]) -> anyhow::Result<()> {
         hosts[number].relaunch()?;
         eventually(LIMIT, || hosts[number.min(SERVERS - 1)].coracle("status"))?;
         for server in &hosts[..SERVERS] {
-            let (k, node) = (server.kubectl()?, &hosts[number].name);
+            let k = server.kubectl()?;
+            let node = &hosts[number].name;
             eventually(LIMIT, || k.run(&format!("get --raw /api/v1/nodes/{node}/proxy/healthz")))?;
             k.run(&format!("create configmap {}-after-{node}", server.name))?;
         }

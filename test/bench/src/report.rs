@@ -89,7 +89,8 @@ impl Report {
             .rows
             .iter()
             .map(|r| {
-                let (value, cpu) = (r.value, r.cpu);
+                let value = r.value;
+                let cpu = r.cpu;
                 json!({"what": r.what, "server": r.server, "value": value, "unit": r.unit, "cpuMicros": cpu, "note": r.note})
             })
             .collect();

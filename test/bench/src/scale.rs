@@ -59,8 +59,10 @@ pub async fn all(size: Size, report: &mut Report) -> anyhow::Result<()> {
     // A missing folder is no error.
     let _ = std::fs::remove_dir_all(&dir);
     let server = Server::start_with("scale", true, &[NETWORK]).await?;
-    let (target, processes) = (server.target()?, Processes::from(server.pid()));
-    let (peak, done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    let target = server.target()?;
+    let processes = Processes::from(server.pid());
+    let peak = Arc::new(AtomicU64::new(0));
+    let done = Arc::new(AtomicBool::new(false));
     let looking = tokio::spawn(watches::look(processes.clone(), peak.clone(), done.clone()));
     let tally = Arc::new(Tally::default());
 
@@ -159,11 +161,13 @@ async fn steady(
     let account = format!("/api/v1/namespaces/{TIMED}/serviceaccounts/default");
     until(PATIENCE, async || Ok(connection.exchange(Method::GET, &account, "").await?.0.is_success())).await?;
     tally.record();
-    let (started, spent) = (Instant::now(), processes.cpu_micros());
+    let started = Instant::now();
+    let spent = processes.cpu_micros();
     let end = started + Duration::from_secs(size.seconds);
     let every = Duration::from_secs(2) / u32::try_from(size.changes)?;
     let (starts, lists) = tokio::join!(churn(target, tally, end, every), read_lists(target, end));
-    let (starts, lists) = (starts?, lists?);
+    let starts = starts?;
+    let lists = lists?;
     let cpu = processes.cpu_micros().zip(spent).map_or(0.0, |(now, before)| now - before);
     let share = cpu / started.elapsed().as_micros() as f64 * 100.0;
 
@@ -190,7 +194,9 @@ async fn churn(target: &Target, tally: &Arc<Tally>, end: Instant, every: Duratio
     while Instant::now() < end {
         ticks.tick().await;
         number += 1;
-        let (target, tally, path) = (target.clone(), tally.clone(), path.clone());
+        let target = target.clone();
+        let tally = tally.clone();
+        let path = path.clone();
         lives.spawn(async move { live(&target, &tally, &path, &format!("timed-{number:05}")).await });
     }
     let mut starts = Vec::new();
@@ -227,7 +233,8 @@ async fn live(target: &Target, tally: &Tally, path: &str, name: &str) -> anyhow:
 
 /// Lists all pods repeatedly and returns the longest time and the size of the list.
 async fn read_lists(target: &Target, end: Instant) -> anyhow::Result<(Duration, usize)> {
-    let (mut slowest, mut bytes) = (Duration::ZERO, 0);
+    let mut slowest = Duration::ZERO;
+    let mut bytes = 0;
     while Instant::now() < end {
         let begun = Instant::now();
         let answer = target.connect().await?.send(Method::GET, "/api/v1/pods", Bytes::new()).await?;

@@ -156,7 +156,8 @@ fn workloads() -> Vec<Workload> {
 }
 
 fn node(number: usize, zones: usize, is_large: bool) -> anyhow::Result<Arc<Node>> {
-    let (name, zone) = (format!("node-{number}"), format!("zone-{}", number % zones));
+    let name = format!("node-{number}");
+    let zone = format!("zone-{}", number % zones);
     let allocatable = match is_large {
         true => json!({"cpu": "10000", "memory": "100Ti", "pods": "100000"}),
         false => json!({"cpu": "4", "memory": "32Gi", "pods": "110"}),
@@ -215,7 +216,8 @@ impl Loop {
     fn tell(&mut self, kinds: Events, subject: Subject) {
         let mut happened = Happened::default();
         happened.add(kinds, Some(subject));
-        let (profile, cluster) = (self.scheduler.profile(), &self.cluster);
+        let profile = self.scheduler.profile();
+        let cluster = &self.cluster;
         self.queue.happened(kinds, Instant::now(), |pod, wakes| profile.may_help(pod, wakes, &happened, cluster));
     }
 

@@ -129,7 +129,9 @@ async fn watches(subject: &Subject, what: &'static str, collection: &str, accept
 /// Sends the requests in turn. The row has the median latency.
 async fn measure(subject: &Subject, what: &'static str, calls: impl Iterator<Item = Call>) -> anyhow::Result<Row> {
     let mut connection = subject.target.connect().await?;
-    let (mut latencies, mut bytes, spent) = (Vec::new(), 0, subject.processes.cpu_micros());
+    let mut latencies = Vec::new();
+    let mut bytes = 0;
+    let spent = subject.processes.cpu_micros();
     for call in calls {
         let started = Instant::now();
         bytes = send(&mut connection, call).await?;

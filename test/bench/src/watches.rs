@@ -31,7 +31,8 @@ struct Seen {
 }
 
 pub async fn many(subject: &Subject, namespace: &str, report: &mut Report) -> anyhow::Result<()> {
-    let (target, server) = (&subject.target, &subject.processes);
+    let target = &subject.target;
+    let server = &subject.processes;
     let path = format!("/api/v1/namespaces/{namespace}/secrets");
     let seen = Arc::new(Seen::default());
     // Starts at the current revision; existing objects are not part of the measurement.
@@ -40,11 +41,13 @@ pub async fn many(subject: &Subject, namespace: &str, report: &mut Report) -> an
     for _ in 0..WATCHES {
         watches.push(watch(target, &from, &seen).await?);
     }
-    let (peak, done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    let peak = Arc::new(AtomicU64::new(0));
+    let done = Arc::new(AtomicBool::new(false));
     let open = server.memory_mb();
     let looking = tokio::spawn(look(server.clone(), peak.clone(), done.clone()));
     let before = seen.events.load(Ordering::Relaxed);
-    let (started, spent) = (Instant::now(), server.cpu_micros());
+    let started = Instant::now();
+    let spent = server.cpu_micros();
     try_join_all((0..WRITERS).map(|writer| write(target, &path, writer, started))).await?;
     let total = CREATES_PER_SECOND * SECONDS;
     let delivered = || seen.events.load(Ordering::Relaxed) - before;

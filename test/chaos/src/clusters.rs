@@ -56,7 +56,8 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
 
 /// Returns the time until a check found no problem.
 async fn wait_until_whole(hosts: &mut [Host], limit: Duration) -> anyhow::Result<Duration> {
-    let (begun, mut last) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut last = Vec::new();
     loop {
         hosts.iter_mut().try_for_each(Host::check_alive)?;
         let problems = health::problems(hosts).await;

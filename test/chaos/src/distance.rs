@@ -22,7 +22,8 @@ pub async fn separate(group: &Group, round_trip: Duration) -> anyhow::Result<()>
         let route = UdpSocket::bind("0.0.0.0:0")?;
         route.connect(&target)?;
         let listener = TcpListener::bind((route.local_addr()?.ip(), 0)).await?;
-        let (address, relay_address) = (&server.address, listener.local_addr()?);
+        let address = &server.address;
+        let relay_address = listener.local_addr()?;
         rules += &format!("; add rule ip far out ip daddr {address} tcp dport {PEER_PORT} dnat to {relay_address}");
         tokio::spawn(async move {
             while let Ok((caller, _)) = listener.accept().await {
@@ -37,7 +38,8 @@ async fn relay(caller: TcpStream, target: String, delay: Duration) -> std::io::R
     let server = TcpStream::connect(target).await?;
     caller.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let (caller, server) = (caller.into_split(), server.into_split());
+    let caller = caller.into_split();
+    let server = server.into_split();
     tokio::join!(pass_on(caller.0, server.1, delay), pass_on(server.0, caller.1, delay));
     Ok(())
 }

@@ -37,11 +37,13 @@ pub async fn carry_out(group: &Arc<Group>, plan: Vec<Planned>, begun: Instant) -
     let running: Vec<_> = plan
         .into_iter()
         .map(|planned| {
-            let (group, done) = (group.clone(), done.clone());
+            let group = group.clone();
+            let done = done.clone();
             tokio::spawn(async move {
                 sleep_until((begun + planned.at).into()).await;
                 let outcome = inflict(&group, planned).await;
-                let (from, to) = (planned.at.as_secs_f32(), begun.elapsed().as_secs_f32());
+                let from = planned.at.as_secs_f32();
+                let to = begun.elapsed().as_secs_f32();
                 let mut done = done.lock();
                 let what = match outcome {
                     Ok(Some(server)) => {

@@ -64,7 +64,8 @@ struct Outcome {
 
 impl Outcome {
     fn line(&self) -> String {
-        let (record, done) = (&self.record, &self.done);
+        let record = &self.record;
+        let done = &self.done;
         let events: usize = self.told.iter().map(|told| told.watcher.events.len()).sum();
         let sum = |of: fn(&Told) -> usize| self.told.iter().map(of).sum::<usize>();
         let faults = done.counts.iter().fold(String::new(), |text, (kind, count)| text + &format!(" {kind} {count},"));
@@ -326,7 +327,8 @@ mod tests {
             whole: true,
             ..Told::default()
         };
-        let (works, together) = (Duration::ZERO, Duration::ZERO);
+        let works = Duration::ZERO;
+        let together = Duration::ZERO;
         Outcome { violations: Vec::new(), record, told: vec![told(0), told(1)], done: Done::default(), works, together }
     }
 

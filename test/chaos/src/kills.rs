@@ -53,7 +53,8 @@ pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
     let list = caller.ask(Method::GET, path, "").await.context("an empty list")?;
     let from = revision(&list).context("a list has a revision")?;
 
-    let (load, give_up) = (Arc::new(Load::new(path)), Arc::new(AtomicBool::new(false)));
+    let load = Arc::new(Load::new(path));
+    let give_up = Arc::new(AtomicBool::new(false));
     let watchers: Vec<_> = (0..group.voters)
         .map(|server| {
             let name = format!("watcher {server}");
@@ -66,7 +67,8 @@ pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
         (0..WRITERS).map(|number| tokio::spawn(writer(load.clone(), group.caller(PATIENCE), number, every))).collect();
 
     let mut random = StdRng::seed_from_u64(options.seed);
-    let (begun, mut rounds) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut rounds = Vec::new();
     while rounds.len() < options.count && begun.elapsed() < Duration::from_secs(options.duration) {
         sleep(Duration::from_millis(random.random_range(200..700))).await;
         let round = kill(&group, &load, rounds.len()).await.with_context(|| format!("kill {}", rounds.len() + 1))?;
@@ -181,7 +183,8 @@ async fn ends(group: &Group, path: &str, last: &HashMap<String, u64>) -> Vec<Str
             .collect();
         let wrong = last.iter().filter(|(name, value)| there.get(*name) != Some(value)).count();
         if wrong > 0 || there.len() != last.len() {
-            let (has, should) = (there.len(), last.len());
+            let has = there.len();
+            let should = last.len();
             breaches.push(format!("server {} has {has} of {should} objects, {wrong} wrong", server + 1));
         }
     }

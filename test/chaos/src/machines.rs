@@ -126,7 +126,8 @@ impl Machines {
     }
 
     fn apply(&mut self, fault: Fault, machine: usize) -> anyhow::Result<()> {
-        let (is_broken, is_off) = (self.has(fault, machine), self.has(Fault::PowerCut, machine));
+        let is_broken = self.has(fault, machine);
+        let is_off = self.has(Fault::PowerCut, machine);
         let host = &mut self.hosts[machine];
         match (fault, is_broken) {
             (Fault::PowerCut, true) => host.switch_off(),

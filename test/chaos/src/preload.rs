@@ -22,7 +22,8 @@ pub fn wrapper() -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(&folder)?;
     let path = std::path::absolute(folder.join("coracle"))?;
     let mut file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
-    let (binary, library) = (binary.display(), library.display());
+    let binary = binary.display();
+    let library = library.display();
     write!(file, "#!/bin/sh\nCORACLE_FAULTS={FAULTS} LD_PRELOAD={library} exec {binary} \"$@\"\n")?;
     file.set_permissions(std::fs::Permissions::from_mode(0o755))?;
     Ok(path)

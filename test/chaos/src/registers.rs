@@ -93,7 +93,8 @@ pub async fn client(shared: Arc<Shared>, mut caller: Caller, seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut known = [Known::Nothing; OBJECTS];
     while !shared.stop.load(Ordering::Relaxed) {
-        let (server, number) = (random.random_range(0..caller.servers()), random.random_range(0..OBJECTS));
+        let server = random.random_range(0..caller.servers());
+        let number = random.random_range(0..OBJECTS);
         let step = choose(&mut random, known[number], &shared);
         let begun = shared.now();
         let answer = send(&mut caller, server, &shared.path, number, step).await;

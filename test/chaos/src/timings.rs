@@ -74,7 +74,8 @@ async fn wait_ready(group: &Group) -> anyhow::Result<Duration> {
 }
 
 async fn until_success(group: &Group, method: Method, path: &str, body: &str) -> anyhow::Result<()> {
-    let (mut caller, begun) = (group.caller(PATIENCE), Instant::now());
+    let mut caller = group.caller(PATIENCE);
+    let begun = Instant::now();
     while caller.ask(method.clone(), path, body).await.is_none() {
         ensure!(begun.elapsed() < START_LIMIT, "{method} {path} keeps failing");
         sleep(Duration::from_millis(20)).await;
@@ -95,7 +96,9 @@ async fn stays_stable(group: &Group, options: &Options) -> anyhow::Result<bool> 
     let before = changes()?;
     ensure!(before.0 > 0, "the logs do not name leaders");
     let _busy = BusyProcess::start(options.busy)?;
-    let (mut caller, mut times, mut failed) = (group.caller(PATIENCE), Vec::new(), 0);
+    let mut caller = group.caller(PATIENCE);
+    let mut times = Vec::new();
+    let mut failed = 0;
     let until = Instant::now() + Duration::from_secs(options.duration);
     while times.is_empty() || Instant::now() < until {
         let begun = Instant::now();
@@ -106,7 +109,9 @@ async fn stays_stable(group: &Group, options: &Options) -> anyhow::Result<bool> 
     }
     let after = changes()?;
     times.sort();
-    let (count, median, worst) = (times.len(), times[times.len() / 2], times[times.len() - 1]);
+    let count = times.len();
+    let median = times[times.len() / 2];
+    let worst = times[times.len() - 1];
     println!("{count} writes, {failed} failed; median {median:.2?}, worst {worst:.2?}");
     println!("the servers saw {} new leaders and lost {} Leases", after.0 - before.0, after.1 - before.1);
     Ok(failed == 0 && after == before)

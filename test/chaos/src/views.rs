@@ -60,7 +60,8 @@ fn said(servers: &Value) -> String {
             (false, Some(silent)) => format!("silent for {silent} ms"),
             (false, None) => "silent".to_owned(),
         };
-        let (name, matched) = (member["name"].as_str().unwrap_or_default(), &member["matched"]);
+        let name = member["name"].as_str().unwrap_or_default();
+        let matched = &member["matched"];
         let _ = write!(text, "\n    {name} {} {role}, {touch}, has {matched}", number(&member["id"]));
     }
     text

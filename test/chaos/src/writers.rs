@@ -66,7 +66,8 @@ impl Load {
 
     /// Returns the time from the kill to that write, once there is one.
     pub fn first(&self) -> Option<Duration> {
-        let (killed, first) = (self.killed.load(Ordering::SeqCst), self.first.load(Ordering::SeqCst));
+        let killed = self.killed.load(Ordering::SeqCst);
+        let first = self.first.load(Ordering::SeqCst);
         (first != u64::MAX).then(|| Duration::from_nanos(first.saturating_sub(killed)))
     }
 

@@ -143,7 +143,8 @@ impl Cluster {
         line: &str,
         work: impl FnOnce(&Kubectl, &str) -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
-        let (kubectl, line) = (self.kubectl.clone(), format!("-n {} {line}", self.unique));
+        let kubectl = self.kubectl.clone();
+        let line = format!("-n {} {line}", self.unique);
         tokio::task::spawn_blocking(move || work(&kubectl, &line)).await?
     }
 }

@@ -95,7 +95,9 @@ fn checked(line: &str, output: &Output) -> anyhow::Result<()> {
 
 /// Splits a line at spaces; single quotes keep words together.
 fn words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quoted) = (Vec::new(), String::new(), false);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quoted = false;
     for character in line.chars() {
         match character {
             '\'' => quoted = !quoted,

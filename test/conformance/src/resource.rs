@@ -99,7 +99,8 @@ impl Resource {
     /// Replaces an object. Some kinds require the replaced resourceVersion.
     pub async fn update(&self, object: &Value) -> anyhow::Result<Value> {
         let name = object["metadata"]["name"].as_str().context("the object has a name")?;
-        let (parameters, body) = (PostParams::default(), self.body(object)?);
+        let parameters = PostParams::default();
+        let body = self.body(object)?;
         let request = match self.subresource {
             Some(subresource) => Request::new(&self.path).replace_subresource(subresource, name, &parameters, body)?,
             None => Request::new(&self.path).replace(name, &parameters, body)?,
@@ -154,7 +155,8 @@ impl Resource {
 
     /// Deletes all objects that match a label selector.
     pub async fn delete_collection(&self, labels: &str) -> anyhow::Result<Value> {
-        let (parameters, chosen) = (DeleteParams::default().grace_period(0), ListParams::default().labels(labels));
+        let parameters = DeleteParams::default().grace_period(0);
+        let chosen = ListParams::default().labels(labels);
         let request = Request::new(&self.path).delete_collection(&parameters, &chosen)?;
         self.send("delete the collection of", "", request).await
     }

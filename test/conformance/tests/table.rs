@@ -48,7 +48,8 @@ fn every_row_has_a_test_and_every_test_a_row() {
 
 #[test]
 fn every_upstream_name_has_a_row_or_a_reason() {
-    let (rows, out) = (rows(), out_of_scope());
+    let rows = rows();
+    let out = out_of_scope();
     let known = codenames();
     let unknown: Vec<&str> = rows.iter().map(|row| row.0).filter(|name| !known.contains(name)).collect();
     assert_eq!(unknown, [""; 0], "rows that upstream does not have");

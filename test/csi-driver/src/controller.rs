@@ -146,7 +146,8 @@ impl Controller {
             return if is_same { Ok(snapshot(&request.name, &about)) } else { Err(other()) };
         }
         let volume = self.volumes.get(&request.source_volume_id)?;
-        let (source, made_at) = (request.source_volume_id.clone(), now());
+        let source = request.source_volume_id.clone();
+        let made_at = now();
         let about = About { name: request.name.clone(), source, made_at, nodes: Default::default(), ..volume };
         self.snapshots.make(&request.name, &about, Some((&self.volumes, &request.source_volume_id)))?;
         Ok(snapshot(&request.name, &about))

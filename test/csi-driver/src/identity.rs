@@ -45,7 +45,8 @@ impl identity_server::Identity for Identity {
         &self,
         _: Request<v1::GetPluginInfoRequest>,
     ) -> Result<Response<v1::GetPluginInfoResponse>, Status> {
-        let (name, vendor_version) = (self.name.clone(), env!("CARGO_PKG_VERSION").to_owned());
+        let name = self.name.clone();
+        let vendor_version = env!("CARGO_PKG_VERSION").to_owned();
         Ok(Response::new(v1::GetPluginInfoResponse { name, vendor_version, ..Default::default() }))
     }
 

@@ -38,7 +38,8 @@ fn endpoint(root: &Path, name: &str) -> PathBuf {
 }
 
 async fn serve(name: &str, root: &Path, state: &Path) -> anyhow::Result<()> {
-    let (volumes, snapshots) = (Store::open(&state.join("volumes"))?, Store::open(&state.join("snapshots"))?);
+    let volumes = Store::open(&state.join("volumes"))?;
+    let snapshots = Store::open(&state.join("snapshots"))?;
     let calls = Arc::new(Calls::new(state));
     let endpoint = endpoint(root, name);
     let identity = Identity { name: name.to_owned(), endpoint: endpoint.clone(), calls: calls.clone() };

@@ -32,7 +32,8 @@ fn used(folder: &Path) -> u64 {
 
 impl Node {
     fn stage(&self, request: &v1::NodeStageVolumeRequest) -> Result<(), Status> {
-        let (id, about) = (&request.volume_id, self.volumes.get(&request.volume_id)?);
+        let id = &request.volume_id;
+        let about = self.volumes.get(&request.volume_id)?;
         let is_here =
             about.nodes.contains(NODE) && request.publish_context.get(ATTACHED_TO).is_some_and(|to| to == NODE);
         if !is_here {

@@ -89,7 +89,8 @@ async fn main() -> anyhow::Result<()> {
     let (Some(folder), Some(count)) = (arguments.next(), arguments.next()) else {
         anyhow::bail!("usage: test-device-plugin FOLDER COUNT");
     };
-    let (folder, count) = (PathBuf::from(folder), count.parse().context("COUNT")?);
+    let folder = PathBuf::from(folder);
+    let count = count.parse().context("COUNT")?;
     std::fs::create_dir_all(&folder)?;
     let watcher = FolderWatcher::new(&folder, WatchFlags::CREATE | WatchFlags::MOVED_TO)?;
     loop {

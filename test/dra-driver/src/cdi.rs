@@ -20,7 +20,8 @@ pub fn id(uid: &str, device: &str) -> String {
 
 pub fn write(uid: &str, results: &[DeviceRequestAllocationResult]) -> std::io::Result<()> {
     let device = |result: &DeviceRequestAllocationResult| {
-        let (name, request) = (&result.device, &result.request);
+        let name = &result.device;
+        let request = &result.request;
         json!({"name": format!("{uid}-{name}"), "containerEdits": {
             "env": [format!("DEVICE_{request}={name}")],
             "deviceNodes": [{"path": format!("/dev/{name}"), "hostPath": "/dev/zero", "permissions": "r"}],

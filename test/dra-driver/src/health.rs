@@ -56,7 +56,8 @@ impl DraResourceHealth for Health {
         &self,
         _: Request<NodeWatchResourcesRequest>,
     ) -> Result<Response<Self::NodeWatchResourcesStream>, Status> {
-        let (health, watcher) = (self.clone(), watch(&self.state)?);
+        let health = self.clone();
+        let watcher = watch(&self.state)?;
         let reports = futures::stream::unfold((health, watcher, true), |(health, watcher, is_first)| async move {
             if !is_first {
                 watcher.changed().await.ok()?;

@@ -73,15 +73,19 @@ async fn main() -> anyhow::Result<()> {
     let [root, kubeconfig, node, count, state] = arguments.as_slice() else {
         anyhow::bail!("usage: test-dra-driver KUBELET_ROOT KUBECONFIG NODE COUNT STATE");
     };
-    let (root, state, count) = (Path::new(root), PathBuf::from(state), count.parse().context("COUNT")?);
+    let root = Path::new(root);
+    let state = PathBuf::from(state);
+    let count = count.parse().context("COUNT")?;
     std::fs::create_dir_all(&state)?;
     let client = connect(kubeconfig).await?;
     let endpoint = root.join("plugins").join(NAME).join("dra.sock");
-    let (driver, registry) = (listen(&endpoint)?, listen(&root.join("plugins_registry").join("dra.sock"))?);
+    let driver = listen(&endpoint)?;
+    let registry = listen(&root.join("plugins_registry").join("dra.sock"))?;
     let claims = DraPluginServer::new(Driver { client: client.clone(), state: state.clone() });
     let health = DraResourceHealthServer::new(Health { node: node.clone(), count, state });
     let both = tower::service_fn(move |request: http::Request<Incoming>| {
-        let (mut claims, mut health) = (claims.clone(), health.clone());
+        let mut claims = claims.clone();
+        let mut health = health.clone();
         if request.uri().path().contains("DRAResourceHealth") { health.call(request) } else { claims.call(request) }
     });
     tokio::select! {

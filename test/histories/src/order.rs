@@ -14,7 +14,8 @@ pub struct Dated {
 
 /// Returns a line for each operation whose revision is too old.
 pub fn violations(history: &[Dated]) -> Vec<String> {
-    let (mut by_begin, mut by_end) = (history.to_vec(), history.to_vec());
+    let mut by_begin = history.to_vec();
+    let mut by_end = history.to_vec();
     by_begin.sort_by_key(|dated| dated.begun);
     by_end.sort_by_key(|dated| dated.ended);
     let mut ended = by_end.into_iter().peekable();

@@ -37,7 +37,8 @@ fn imports(src: &Path) -> Imports {
 /// The modules that import themselves through others.
 fn circular(imports: &Imports) -> Vec<&str> {
     let in_circle = |module: &&String| {
-        let (mut seen, mut left) = (BTreeSet::new(), vec![*module]);
+        let mut seen = BTreeSet::new();
+        let mut left = vec![*module];
         while let Some(next) = left.pop() {
             left.extend(imports[next].iter().filter(|name| seen.insert(*name)));
         }
@@ -81,7 +82,8 @@ fn paths(code: &str) -> Vec<&str> {
 fn first_names(path: &str) -> Vec<String> {
     let name = |text: &str| -> String { text.trim_start().chars().take_while(|c| is_name(*c)).collect() };
     let Some(group) = path.strip_prefix('{') else { return vec![name(path)] };
-    let (mut depth, mut names) = (1, vec![name(group)]);
+    let mut depth = 1;
+    let mut names = vec![name(group)];
     for (at, c) in group.char_indices() {
         match c {
             '{' => depth += 1,

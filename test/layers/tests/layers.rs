@@ -155,7 +155,8 @@ fn dependencies() -> BTreeMap<String, Vec<String>> {
 
 #[test]
 fn crates_depend_only_on_lower_layers() {
-    let (layers, mut wrong) = (layers(), Vec::new());
+    let layers = layers();
+    let mut wrong = Vec::new();
     for (package, needs) in dependencies() {
         let Some(own) = layers.get(package.as_str()) else { continue };
         for need in &needs {

@@ -168,7 +168,8 @@ async fn uploads_outlast_an_outage_a_restart_and_damage() {
 async fn a_server_that_joins_a_restored_cluster_learns_its_lineage() {
     let bucket = bucket::Server::start(Ipv4Addr::LOCALHOST.into()).unwrap();
     let first = Machine::for_bucket(&bucket, "");
-    let (data, config) = (first.path().join("data"), std::fs::read_to_string(first.path().join(CONFIG)).unwrap());
+    let data = first.path().join("data");
+    let config = std::fs::read_to_string(first.path().join(CONFIG)).unwrap();
     let (server, _) = first.start(&data).await;
     first.succeeds("snapshot save");
     drop(server);

@@ -52,7 +52,8 @@ fn files_with_canary(folder: &Path) -> Vec<String> {
 #[tokio::test]
 async fn a_new_cluster_writes_no_secret_in_plain_text() {
     let folder = tempfile::TempDir::new().unwrap();
-    let (folder, data) = (folder.path(), folder.path().join("data"));
+    let folder = folder.path();
+    let data = folder.join("data");
     std::fs::write(folder.join(CONFIG), "").unwrap();
     let mut server = Server::start(folder, &data);
     let client = server.client(folder).await;
@@ -73,7 +74,8 @@ async fn a_new_cluster_writes_no_secret_in_plain_text() {
 #[tokio::test]
 async fn the_secrets_of_a_release_are_encrypted_and_survive_kills_during_rotations() {
     let folder = unpacked("v1-93dd8ba.tar.zst");
-    let (folder, data) = (folder.path(), folder.path().join("data"));
+    let folder = folder.path();
+    let data = folder.join("data");
     let mut server = Server::start(folder, &data);
     let client = server.client(folder).await;
     create_canary(&client).await;

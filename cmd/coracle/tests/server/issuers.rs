@@ -35,7 +35,8 @@ impl Issuer {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("https://localhost:{}", listener.local_addr().unwrap().port());
         let key = Arc::new(Mutex::new(KeyPair::generate().unwrap()));
-        let (own, published) = (url.clone(), key.clone());
+        let own = url.clone();
+        let published = key.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 // A client that does not trust the certificate disconnects.

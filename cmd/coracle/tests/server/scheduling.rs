@@ -40,12 +40,14 @@ async fn create_pod(client: &client::Client, name: &str, scheduler: &str, reques
 /// An extender that refuses every node except `large`, and counts the questions.
 fn extender() -> (u16, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, asked) = (listener.local_addr().unwrap().port(), Arc::new(AtomicUsize::new(0)));
+    let port = listener.local_addr().unwrap().port();
+    let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let mut stream = BufReader::new(stream);
-            let (mut line, mut length) = (String::new(), 0);
+            let mut line = String::new();
+            let mut length = 0;
             while line != "\r\n" {
                 line.clear();
                 stream.read_line(&mut line).unwrap();

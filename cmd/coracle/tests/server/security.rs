@@ -48,7 +48,8 @@ fn review(stream: TcpStream) -> std::io::Result<()> {
 
 fn kubeconfig(cluster: Value, user: Value) -> String {
     let context = json!({ "name": "a", "context": { "cluster": "a", "user": "a" } });
-    let (clusters, users) = ([json!({ "name": "a", "cluster": cluster })], [json!({ "name": "a", "user": user })]);
+    let clusters = [json!({ "name": "a", "cluster": cluster })];
+    let users = [json!({ "name": "a", "user": user })];
     json!({ "clusters": clusters, "users": users, "contexts": [context], "current-context": "a" }).to_string()
 }
 
@@ -62,7 +63,8 @@ fn code(outcome: kube::Result<String>) -> u16 {
 
 #[tokio::test]
 async fn the_settings_of_kube_apiserver_take_effect() {
-    let (folder, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let folder = folder.path();
     let hook = kubeconfig(json!({ "server": format!("http://{}/review", listener.local_addr().unwrap()) }), json!({}));
     std::thread::spawn(move || listener.incoming().try_for_each(|stream| review(stream?)));

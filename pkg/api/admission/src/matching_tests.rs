@@ -57,7 +57,9 @@ fn selectors_choose_objects_and_namespaces() {
     let node = ask(Operation::Update, "", "nodes").in_namespace("");
     let lost = pod.in_namespace("lost");
     let of = |team: &str| json!({"metadata": {"labels": {"team": team}}});
-    let (a, b, options) = (of("a"), of("b"), json!({"kind": "PodExecOptions"}));
+    let a = of("a");
+    let b = of("b");
+    let options = json!({"kind": "PodExecOptions"});
     let wanted = json!({"matchLabels": {"team": "a"}});
     let unwanted = json!({"matchExpressions": [{"key": "team", "operator": "DoesNotExist"}]});
     for (selector, labels, asked, object, old, want) in [

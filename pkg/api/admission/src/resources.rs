@@ -56,7 +56,8 @@ pub fn of_pod(pod: &Value, field: &str) -> Amounts {
     let of = |container: &Value| amounts(container.at(&path));
     let mut total = Amounts::new();
     pod.array_at("spec/containers").iter().for_each(|c| add(&mut total, &of(c)));
-    let (mut sidecars, mut start_up) = (Amounts::new(), Amounts::new());
+    let mut sidecars = Amounts::new();
+    let mut start_up = Amounts::new();
     for container in pod.array_at("spec/initContainers") {
         if container.str_at("restartPolicy") == "Always" {
             add(&mut sidecars, &of(container));

@@ -57,8 +57,8 @@ pub(crate) fn condition(definition: &Value) -> Option<Condition<'static>> {
     if !is_protected(definition.str_at("spec/group")) {
         return None;
     }
-    let (text, need) =
-        (annotation(definition), format!("protected groups must have approval annotation {ANNOTATION:?}"));
+    let text = annotation(definition);
+    let need = format!("protected groups must have approval annotation {ANNOTATION:?}");
     let (status, reason, message) = match Approval::of(definition) {
         Approval::Missing => ("False", "MissingAnnotation", format!("{need}, {POLICY}")),
         Approval::Invalid => {

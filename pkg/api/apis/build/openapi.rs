@@ -38,7 +38,8 @@ fn row(path: &str, json: &[u8], protobuf: &[u8], out: &Path) -> Result<String, F
     let mut hasher = fnv::FnvHasher::default();
     hasher.write(json);
     let hash = hasher.finish();
-    let (json, protobuf) = (pack(json, path, "json", out)?, pack(protobuf, path, "pb", out)?);
+    let json = pack(json, path, "json", out)?;
+    let protobuf = pack(protobuf, path, "pb", out)?;
     Ok(format!(
         "Document {{ path: {path:?}, hash: \"{hash:016X}\", json: include_bytes!({json:?}), \
          protobuf: include_bytes!({protobuf:?}) }}"
@@ -56,7 +57,9 @@ fn pack(document: &[u8], path: &str, form: &str, out: &Path) -> Result<String, F
 
 /// Removes the indentation of JSON.
 fn without_blanks(text: &[u8]) -> Vec<u8> {
-    let (mut out, mut in_string, mut escaped) = (Vec::with_capacity(text.len()), false, false);
+    let mut out = Vec::with_capacity(text.len());
+    let mut in_string = false;
+    let mut escaped = false;
     for byte in text {
         if in_string {
             out.push(*byte);

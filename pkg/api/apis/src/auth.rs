@@ -95,7 +95,8 @@ fn selectors(errors: &mut ErrorList, spec: &Value) {
         if selector.is_null() {
             continue;
         }
-        let (raw, requirements) = (selector.text("rawSelector"), selector.list("requirements"));
+        let raw = selector.text("rawSelector");
+        let requirements = selector.list("requirements");
         if !raw.is_empty() && !requirements.is_empty() {
             let why = "may not specified at the same time as requirements";
             errors.push(Error::invalid(&at.child("rawSelector"), raw, why));
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn selectors_are_raw_or_parsed() {
-        let (field, label) = ("spec.resourceAttributes.fieldSelector", "spec.resourceAttributes.labelSelector");
+        let field = "spec.resourceAttributes.fieldSelector";
+        let label = "spec.resourceAttributes.labelSelector";
         let requirement = |at: &str, rest: &str| format!("{at}.requirements = [{rest}]");
         let both = format!(
             "{field} = {{\"rawSelector\":\"a=b\",\"requirements\":[{{\"key\":\"a\",\"operator\":\"Exists\"}}]}}"

@@ -37,7 +37,8 @@ pub fn labels_cell(labels: &Value) -> Value {
 
 /// The first three items of a list and the number of others; `empty` if there are none.
 pub fn first_three<T: std::fmt::Display>(items: impl Iterator<Item = T>, empty: &str) -> Value {
-    let (mut shown, mut total) = (Vec::new(), 0);
+    let mut shown = Vec::new();
+    let mut total = 0;
     for item in items {
         if total < 3 {
             shown.push(item.to_string());

@@ -48,7 +48,8 @@ pub fn validate_spec(errors: &mut ErrorList, at: &Path, spec: &Value) {
     }
     check::optional_text(errors, at, spec, "storageClassName", is_dns1123_subdomain);
     check::optional_choice(errors, at, spec, "volumeMode", VOLUME_MODES);
-    let (source, reference) = (spec.field("dataSource"), spec.field("dataSourceRef"));
+    let source = spec.field("dataSource");
+    let reference = spec.field("dataSourceRef");
     for (field, object) in [("dataSource", source), ("dataSourceRef", reference)] {
         if !object.is_null() {
             data_source(errors, &at.child(field), object);

@@ -35,7 +35,8 @@ fn drop_coordination(lease: &mut Object, old: Option<&Object>) {
 
 fn validate(lease: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), lease.field("spec"));
+    let at = Path::new("spec");
+    let spec = lease.field("spec");
     if let Some(seconds) = spec.int("leaseDurationSeconds").filter(|s| *s <= 0) {
         errors.push(Error::invalid(&at.child("leaseDurationSeconds"), seconds, "must be greater than 0"));
     }

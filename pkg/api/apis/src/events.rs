@@ -82,7 +82,8 @@ fn cells(event: &Object, now: i64) -> Vec<Value> {
     let first = [event.text("firstTimestamp"), event.text("eventTime")].into_iter().find(|t| !t.is_empty());
     let series = event.field("series");
     let last = [series.text("lastObservedTime"), event.text("lastTimestamp")].into_iter().find(|t| !t.is_empty());
-    let (first, last) = (first.unwrap_or(""), last.or(first).unwrap_or(""));
+    let first = first.unwrap_or("");
+    let last = last.unwrap_or(first);
     let count = series.int("count").or_else(|| event.int("count")).filter(|c| *c > 0).unwrap_or(1);
     let involved = event.field("involvedObject");
     let kind = involved.text("kind").to_lowercase();
@@ -110,7 +111,8 @@ fn source(event: &Object) -> String {
         "" => event.text(texts[1]),
         text => text,
     };
-    let (component, instance) = (first(["component", "reportingComponent"]), first(["host", "reportingInstance"]));
+    let component = first(["component", "reportingComponent"]);
+    let instance = first(["host", "reportingInstance"]);
     if instance.is_empty() { component.to_owned() } else { format!("{component}, {instance}") }
 }
 
@@ -193,7 +195,8 @@ fn validate_new_form(event: &Object) -> ErrorList {
 
 /// A series consists of at least two events.
 fn series(errors: &mut ErrorList, event: &Object) {
-    let (at, series) = (Path::new("series"), event.field("series"));
+    let at = Path::new("series");
+    let series = event.field("series");
     if series.is_null() {
         return;
     }
@@ -250,7 +253,8 @@ const RENAMED: &[(&str, &str)] = &[
 ];
 
 fn convert(event: &mut Object, api_version: &str) {
-    let (from_new, to_new) = (event.api_version().contains('/'), api_version.contains('/'));
+    let from_new = event.api_version().contains('/');
+    let to_new = api_version.contains('/');
     if from_new != to_new {
         let root = object_mut(event);
         for (core, new) in RENAMED {
@@ -358,8 +362,10 @@ mod tests {
     fn the_newer_view_asks_for_more() {
         let rows = row("events.k8s.io", "events");
         let long = |field: &str, length: usize| format!("{field} = {}", "x".repeat(length));
-        let (instance, action, reason, note) =
-            (long("reportingInstance", 129), long("action", 129), long("reason", 129), long("message", 1025));
+        let instance = long("reportingInstance", 129);
+        let action = long("action", 129);
+        let reason = long("reason", 129);
+        let note = long("message", 1025);
         let rules: Rules<'_> = &[
             ("", &[]),
             ("eventTime = null", &["eventTime: Required value"]),

@@ -60,7 +60,8 @@ pub const ROWS: &[Row] = &[Row {
 
 fn validate(budget: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), budget.field("spec"));
+    let at = Path::new("spec");
+    let spec = budget.field("spec");
     if spec.has("minAvailable") && spec.has("maxUnavailable") {
         errors.push(Error::invalid(&at, spec.clone(), "minAvailable and maxUnavailable cannot be both set"));
     }

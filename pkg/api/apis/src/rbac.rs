@@ -130,7 +130,8 @@ fn validate_rule(errors: &mut ErrorList, at: &Path, rule: &Value, namespaced: bo
 
 fn validate_binding(binding: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, role) = (Path::new("roleRef"), binding.field("roleRef"));
+    let at = Path::new("roleRef");
+    let role = binding.field("roleRef");
     if role.text("apiGroup") != GROUP {
         errors.push(Error::not_supported(&at.child("apiGroup"), role.text("apiGroup"), &[GROUP]));
     }
@@ -153,7 +154,8 @@ fn validate_binding(binding: &Object) -> ErrorList {
 }
 
 fn validate_subject(errors: &mut ErrorList, at: &Path, subject: &Value, namespaced: bool) {
-    let (name, group) = (subject.text("name"), subject.text("apiGroup"));
+    let name = subject.text("name");
+    let group = subject.text("apiGroup");
     if name.is_empty() {
         errors.push(Error::required(&at.child("name"), ""));
     }

@@ -57,7 +57,8 @@ const SYSTEM: &[(&str, i64)] =
 
 fn validate_priority(class: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (name, value) = (class.name(), class.int("value").unwrap_or(0));
+    let name = class.name();
+    let value = class.int("value").unwrap_or(0);
     if name.starts_with("system-") {
         let why = match SYSTEM.iter().find(|(known, _)| *known == name) {
             None => Some(format!("{name} is not a known system priority class")),
@@ -113,7 +114,8 @@ fn validate_runtime(class: &Object) -> ErrorList {
     if !scheduling.is_null() {
         let at = Path::new("scheduling");
         check::labels(&mut errors, &at.child("nodeSelector"), scheduling.field("nodeSelector"));
-        let (at, tolerations) = (at.child("tolerations"), scheduling.list("tolerations"));
+        let at = at.child("tolerations");
+        let tolerations = scheduling.list("tolerations");
         affinity::validate_tolerations(&mut errors, &at, tolerations);
         let is_repeated = apimachinery::validation::repeats(tolerations.iter().map(ToString::to_string));
         for (i, toleration) in tolerations.iter().enumerate().filter(|(i, _)| is_repeated[*i]) {

@@ -44,7 +44,8 @@ pub fn validate_replicated(errors: &mut ErrorList, at: &Path, spec: &Value) {
         errors.push(Error::invalid(&at.child("selector"), spec.field("selector").clone(), why));
         return;
     }
-    let (at, template) = (at.child("template"), spec.field("template"));
+    let at = at.child("template");
+    let template = spec.field("template");
     selected(errors, &at, spec, template);
     validate_pod_template(errors, &at, template);
     always_restarts(errors, &at, template, "ReplicaSet");

@@ -147,9 +147,13 @@ impl Shared {
         let certificates = session.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
         let peer = Arc::new(Peer::network(from.to_canonical(), certificates).at(self.component));
         let is_http2 = session.alpn_protocol() == Some(b"h2");
-        let (server, active, client) = (self.server.clone(), activity.clone(), peer.clone());
+        let server = self.server.clone();
+        let active = activity.clone();
+        let client = peer.clone();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let (server, peer, mut running) = (server.clone(), client.clone(), active.begin());
+            let server = server.clone();
+            let peer = client.clone();
+            let mut running = active.begin();
             async move {
                 let is_head = component_base::http::needs_empty_body(&request);
                 let (request, unread) =

@@ -70,7 +70,8 @@ impl Lanes {
         if !self.has_slow.load(Ordering::Relaxed) {
             return false;
         }
-        let (mut slow, now) = (self.slow.lock(), Instant::now());
+        let mut slow = self.slow.lock();
+        let now = Instant::now();
         slow.retain(|_, until| *until > now);
         self.has_slow.store(!slow.is_empty(), Ordering::Relaxed);
         slow.contains_key(&kind())

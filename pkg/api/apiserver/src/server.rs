@@ -104,7 +104,8 @@ where
 
     fn call(&mut self, request: Request<B>) -> Answer {
         let request = request.map(|body| RequestBody::InProcess(body.map_err(Into::into).boxed_unsync()));
-        let (server, peer) = (self.server.clone(), self.peer.clone());
+        let server = self.server.clone();
+        let peer = self.peer.clone();
         Box::pin(async move { Ok(pipeline::serve(server, request, peer).await) })
     }
 }

@@ -184,7 +184,9 @@ mod tests {
               {level: Request, verbs: [get], resources: [{group: apps}, {resources: [secrets], resourceNames: [one]}]},
               {level: Metadata, userGroups: ['system:authenticated']}]",
         );
-        let (policy, bob, quiet) = (policy.unwrap(), UserInfo::new("bob", []), UserInfo::new("quiet", []));
+        let policy = policy.unwrap();
+        let bob = UserInfo::new("bob", []);
+        let quiet = UserInfo::new("quiet", []);
         let get = |group, resource| Attributes::resource(&bob, "get", group, resource).in_namespace("a");
         let anonymous = UserInfo::anonymous();
         for (asked, level) in [

@@ -79,7 +79,8 @@ pub struct TokenWebhook {
 
 impl TokenWebhook {
     pub fn new(endpoint: Arc<dyn Endpoint>, version: &str, audiences: &[String], lifetime: Duration) -> Self {
-        let (version, audiences) = (version.to_owned(), audiences.to_vec());
+        let version = version.to_owned();
+        let audiences = audiences.to_vec();
         Self { endpoint, version, audiences, lifetime: lifetime.max(LIFETIME_MIN), answers: Answers::new() }
     }
 

@@ -26,12 +26,14 @@ pub fn resource(definition: &Value, converter: &Arc<dyn Converter>) -> Option<Re
     if !is_true(definition, "Established") {
         return None;
     }
-    let (spec, names) = (definition.get("spec")?, definition.at("status/acceptedNames")?);
+    let spec = definition.get("spec")?;
+    let names = definition.at("status/acceptedNames")?;
     let schemas = Schemas::new(spec);
     let mut declared: Vec<&Value> = spec.array_at("versions").iter().collect();
     declared.sort_by_key(|version| Reverse(model::priority(version.str_at("name"))));
     let storing = declared.iter().find(|version| is_flag(version, "storage"))?;
-    let (mut versions, mut details) = (Vec::new(), Vec::new());
+    let mut versions = Vec::new();
+    let mut details = Vec::new();
     for version in &declared {
         let (served, detail) = of_version(definition, version, &schemas);
         details.push(detail);

@@ -44,7 +44,9 @@ pub(crate) fn of_version(spec: &Value, version: &Value) -> Option<String> {
     if !own.is_empty() {
         return Some(own.to_owned());
     }
-    let (group, kind, name) = (spec.str_at("group"), spec.str_at("names/kind"), version.str_at("name"));
+    let group = spec.str_at("group");
+    let kind = spec.str_at("names/kind");
+    let name = version.str_at("name");
     let others = spec.array_at("versions").iter().filter(|other| is(other, "served") && !is(other, "deprecated"));
     let newer = others.map(|other| other.str_at("name")).filter(|other| model::priority(other) > model::priority(name));
     let instead = newer.min_by_key(|newer| Reverse(model::priority(newer)));
@@ -62,7 +64,8 @@ mod tests {
     #[test]
     fn finalizers_without_a_domain_cause_a_warning() {
         let object = |finalizers: &[&str]| json!({ "metadata": { "finalizers": finalizers } });
-        let (plain, path) = ("name", "name including a path (/)");
+        let plain = "name";
+        let path = "name including a path (/)";
         for (old, new, warned) in [
             (&[][..], &["foo"][..], &[("foo", plain)][..]),
             (&[], &["a.b"], &[("a.b", path)]),

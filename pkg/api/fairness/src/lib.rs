@@ -86,7 +86,8 @@ impl Fairness {
     /// Replaces the configuration. Missing mandatory levels and schemas get their defaults. Running and waiting
     /// requests are not affected.
     pub fn configure(&self, levels: &[Value], schemas: &[Value]) {
-        let (level_defaults, schema_defaults) = (defaults::levels(), defaults::schemas());
+        let level_defaults = defaults::levels();
+        let schema_defaults = defaults::schemas();
         let levels: Vec<LevelSpec> = with_mandatory(levels, &level_defaults).into_iter().map(LevelSpec::of).collect();
         let mut specs: Vec<SchemaSpec> =
             with_mandatory(schemas, &schema_defaults).into_iter().map(SchemaSpec::of).collect();

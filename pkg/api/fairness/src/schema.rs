@@ -219,7 +219,8 @@ mod tests {
 
     #[test]
     fn schemas_divide_requests_into_flows() {
-        let (bob, eve) = (UserInfo::new("bob", []), UserInfo::new("eve", []));
+        let bob = UserInfo::new("bob", []);
+        let eve = UserInfo::new("eve", []);
         let find =
             |name: &str| defaults::schemas().iter().map(SchemaSpec::of).find(|schema| schema.name == name).unwrap();
         let flow = |schema: &str, user, namespace| find(schema).flow(&ask(user, "get", "", namespace, "pods"));

@@ -157,7 +157,8 @@ impl Seats {
     /// Admits a request of `width` seats. `flow` is the hash of its flow. `patient` requests are queued regardless of
     /// the queue's length and never refused.
     pub fn enter(&mut self, id: LevelId, flow: u64, width: u32, patient: bool) -> Entry {
-        let (pool_left, contended) = (self.pool.saturating_sub(self.borrowed), self.waiting > 0);
+        let pool_left = self.pool.saturating_sub(self.borrowed);
+        let contended = self.waiting > 0;
         let starving = contended && self.somebody_starves();
         let next_waiter = self.next_waiter;
         let Some(level) = self.level(id) else { return Entry::Stale };
@@ -190,7 +191,8 @@ impl Seats {
         level.queues.finish(seat.queue, seat.width, took);
         let before = level.borrows();
         level.used = level.used.saturating_sub(seat.width);
-        let (after, over) = (level.borrows(), level.is_over());
+        let after = level.borrows();
+        let over = level.is_over();
         self.borrowed = self.borrowed + after - before;
         if over {
             self.levels[seat.level.slot] = None;

@@ -184,7 +184,8 @@ fn seats_are_neither_lost_nor_assigned_twice() {
 trait PartitionReady: Iterator<Item = (Seat, u64, oneshot::Receiver<()>)> + Sized {
     /// Separates requests that were woken from those that still wait.
     fn partition_map_ready(self) -> (Vec<Seat>, Vec<Self::Item>) {
-        let (mut woken, mut still) = (Vec::new(), Vec::new());
+        let mut woken = Vec::new();
+        let mut still = Vec::new();
         for (seat, id, mut receiver) in self {
             match receiver.try_recv() {
                 Ok(()) => woken.push(seat),
@@ -216,7 +217,8 @@ async fn waiting_requests_run_or_time_out() {
     let fairness = narrow();
     let user = UserInfo::new("bob", []);
     let request = Attributes::resource(&user, "list", "", "pods");
-    let (short, patience) = (Some(Duration::from_millis(20)), Some(Duration::from_secs(20)));
+    let short = Some(Duration::from_millis(20));
+    let patience = Some(Duration::from_secs(20));
     let (flow, first) = fairness.enter(&request, patience, 1).await;
     assert_eq!((flow.unwrap().schema_uid.clone(), first.is_ok()), (Bytes::from_static(b"schema-uid"), true));
     let (_, second) = fairness.enter(&request, short, 1).await;
@@ -280,7 +282,8 @@ async fn what_an_entry_costs() {
     let fairness = Arc::new(Fairness::default());
     for user in [UserInfo::new("admin", ["system:masters"]), UserInfo::new("bob", [])] {
         let request = Attributes { namespace: "a", ..Attributes::resource(&user, "get", "", "pods") };
-        let (rounds, started) = (1_000_000, Instant::now());
+        let rounds = 1_000_000;
+        let started = Instant::now();
         for _ in 0..rounds {
             drop(fairness.enter(&request, Some(SHORT), 1).await);
         }

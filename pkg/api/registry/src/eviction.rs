@@ -105,7 +105,8 @@ fn take_one(
     let mut budget = stored.decode();
     let name = budget.name().to_owned();
     let number = |path: &str| budget.i64_at(path).unwrap_or(0);
-    let (healthy, desired) = (number("status/currentHealthy"), number("status/desiredHealthy"));
+    let healthy = number("status/currentHealthy");
+    let desired = number("status/desiredHealthy");
     if !is_ready(pod) {
         let always = budget.str_at("spec/unhealthyPodEvictionPolicy") == "AlwaysAllow";
         if always || (healthy >= desired && desired > 0) {

@@ -127,7 +127,8 @@ impl Versions for Unstored<'_> {
 /// Makes the server the owner of all fields of an object that it creates for itself.
 pub(crate) fn own_made(resource: &Resource, object: &mut Value) {
     let kind = Plain(resource);
-    let (api_version, now) = (kind.api_version(), metadata::now());
+    let api_version = kind.api_version();
+    let now = metadata::now();
     let writer = Writer { manager: SERVER, api_version: &api_version, subresource: "", now: &now };
     let managers = managed::track_create(Updater::new(&kind), object, writer);
     put(object, managers.encode());
@@ -157,7 +158,9 @@ impl Registry {
     /// Makes the creator the owner of a new object's fields. Returns `managedFields` as text and removes them from the
     /// object.
     pub(crate) fn own_created(&self, call: &Call<'_>, object: &mut Value) -> Option<String> {
-        let (version, now, kind) = (api_version(call), metadata::now(), self.kind(call, ""));
+        let version = api_version(call);
+        let now = metadata::now();
+        let kind = self.kind(call, "");
         let view = seen(call, object);
         let managers = managed::track_create(
             Updater::new(&kind),
@@ -170,7 +173,8 @@ impl Registry {
 
     /// Makes the caller the owner of the fields of a body that is not stored.
     pub fn own_unstored(&self, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) {
-        let (kind, now) = (Unstored(kind), metadata::now());
+        let kind = Unstored(kind);
+        let now = metadata::now();
         let api_version = &kind.api_version();
         let writer = Writer { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
         let managers = managed::track_create(Updater::new(&kind), object, writer);
@@ -180,8 +184,10 @@ impl Registry {
     /// Makes the caller the owner of the fields that differ between `old` and `new`, both in the storage version.
     pub(crate) fn own_changed(&self, call: &Call<'_>, old: &Value, new: &mut Value) {
         let kind = self.kind(call, call.subresource);
-        let (old_view, new_view) = (seen(call, old), seen(call, new));
-        let (old, view) = (old_view.as_ref().unwrap_or(old), new_view.as_ref().unwrap_or(new));
+        let old_view = seen(call, old);
+        let new_view = seen(call, new);
+        let old = old_view.as_ref().unwrap_or(old);
+        let view = new_view.as_ref().unwrap_or(new);
         let list = changed_by(&kind, call, &api_version(call), old, view);
         put(new, list);
     }
@@ -234,12 +240,14 @@ pub(crate) fn apply_to(
     application: Application<'_>,
 ) -> ApiResult<Value> {
     let Application { config, force, check } = application;
-    let (version, now) = (GroupVersion::new(&*gvk.group, &*gvk.version).to_string(), metadata::now());
+    let version = GroupVersion::new(&*gvk.group, &*gvk.version).to_string();
+    let now = metadata::now();
     let writer =
         Writer { manager: call.field_manager, api_version: &version, subresource: call.subresource, now: &now };
     let mut object = managed::apply(Updater::new(kind), live, Applied { config, kind: gvk, writer, force })?;
     conform(&mut object).map_err(|why| {
-        let (namespace, name) = (config.namespace(), config.name());
+        let namespace = config.namespace();
+        let name = config.name();
         let GroupVersionKind { group, version, kind } = gvk;
         let object = format!("({namespace}/{name}; {group}/{version}, Kind={kind})");
         ApiError::new(500, "", format!("failed to convert new object {object} to proper version: {why}"))
@@ -290,7 +298,8 @@ pub(crate) fn is_too_large(error: &ApiError) -> bool {
 /// Returns true if `new` and `old` differ at most in the times of `managedFields`, which is not worth a write.
 pub(crate) fn is_unchanged(new: &Value, old: &Value) -> bool {
     let (Some(new), Some(old)) = (new.as_object(), old.as_object()) else { return new == old };
-    let (new_metadata, old_metadata) = (metadata_of(new), metadata_of(old));
+    let new_metadata = metadata_of(new);
+    let old_metadata = metadata_of(old);
     let lists = (new_metadata.and_then(|m| m.get(FIELD)), old_metadata.and_then(|m| m.get(FIELD)));
     let same_lists = match lists {
         (Some(new), Some(old)) => same_but_times(new, old),

@@ -75,7 +75,8 @@ pub fn dedup_owners(call: &Call<'_>, object: &mut Value, seen: Seen) {
     if owners.len() < 2 {
         return;
     }
-    let (mut known, mut twice) = (HashSet::new(), Vec::new());
+    let mut known = HashSet::new();
+    let mut twice = Vec::new();
     owners.retain(|owner| {
         let is_new = known.insert(owner.to_string());
         twice.extend((!is_new).then(|| owner.str_at("uid").to_owned()));

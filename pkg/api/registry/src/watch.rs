@@ -140,7 +140,9 @@ impl Registry {
 
     /// Completes when the resource is removed or replaced.
     fn outdated(&self, resource: &Arc<Resource>) -> BoxFuture<'static, ()> {
-        let (resource, catalogue, mut changed) = (resource.clone(), self.catalogue.clone(), self.changed.subscribe());
+        let resource = resource.clone();
+        let catalogue = self.catalogue.clone();
+        let mut changed = self.changed.subscribe();
         Box::pin(async move {
             let is_served = || {
                 let served = catalogue.load();

@@ -60,16 +60,20 @@ pub fn table(path: &Path) -> Result<String, Failure> {
         }
     }
 
-    let (mut names, mut merges) = (Names::default(), MergeRows(Vec::new()));
+    let mut names = Names::default();
+    let mut merges = MergeRows(Vec::new());
     merges.add(merge_row(&["-"; 12]));
-    let (mut type_rows, mut field_rows, mut at) = (String::new(), String::new(), 0usize);
+    let mut type_rows = String::new();
+    let mut field_rows = String::new();
+    let mut at = 0usize;
     for (i, (name, atomic)) in types.iter().enumerate() {
         let mut own = fields.remove(&i).unwrap_or_default();
         own.sort_unstable_by_key(|r| r[1]);
         for row in &own {
             field_rows.push_str(&field_row(row, &index, &mut names, &mut merges)?);
         }
-        let (name, count) = (names.add(name), own.len());
+        let name = names.add(name);
+        let count = own.len();
         writeln!(type_rows, "TypeRow {{ name: {name}, first: {at}, count: {count}, atomic: {atomic} }},")?;
         at += count;
     }
@@ -79,7 +83,9 @@ pub fn table(path: &Path) -> Result<String, Failure> {
     roots.sort_by_key(|r| (r[3].to_owned(), group(r), r[2].to_owned()));
     let mut root_rows = String::new();
     for row in roots {
-        let (group, version, kind) = (names.add(&group(row)), names.add(row[2]), names.add(row[3]));
+        let group = names.add(&group(row));
+        let version = names.add(row[2]);
+        let kind = names.add(row[3]);
         let type_ = index[row[4]];
         writeln!(root_rows, "RootRow {{ group: {group}, version: {version}, kind: {kind}, type_: {type_} }},")?;
     }
@@ -137,8 +143,11 @@ fn field_row(
     for (slot, number) in wire.iter_mut().zip(row[3].split('.').filter(|n| *n != "-")) {
         *slot = number.parse()?;
     }
-    let (name, merge) = (names.add(row[1]), merges.add(merge_row(row)));
-    let (required, vanishes, always) = (row[4] == "r", row[10] == "z", matches!(row[10], "a" | "n"));
+    let name = names.add(row[1]);
+    let merge = merges.add(merge_row(row));
+    let required = row[4] == "r";
+    let vanishes = row[10] == "z";
+    let always = matches!(row[10], "a" | "n");
     let null_pointer = row[10] == "n";
     Ok(format!(
         "FieldRow {{ name: {name}, container: Container::{container}, base: Base::{base}, target: {target}, wire: {wire:?}, \

@@ -17,7 +17,8 @@ pub fn decode(gvk: &GroupVersionKind, body: &[u8], content_type: ContentType) ->
 
 /// `Deployment in version "v1" cannot be handled as a Deployment: <why>`.
 pub fn decode_error(gvk: &GroupVersionKind, why: &str) -> ApiError {
-    let (kind, version) = (&gvk.kind, &gvk.version);
+    let kind = &gvk.kind;
+    let version = &gvk.version;
     ApiError::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}"))
 }
 

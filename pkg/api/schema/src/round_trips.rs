@@ -14,7 +14,8 @@ fn setting(name: &str, default: u64) -> u64 {
 
 /// Calls `check` with random objects of every kind.
 fn for_every_kind(shape: Shape, check: impl Fn(&GroupVersionKind, Type, Value)) {
-    let (seed, count) = (setting("SEED", 20_261_128), setting("ROUNDTRIP", 50));
+    let seed = setting("SEED", 20_261_128);
+    let count = setting("ROUNDTRIP", 50);
     println!("SEED={seed} ROUNDTRIP={count}");
     for (i, (group, version, kind, type_)) in roots().enumerate() {
         let gvk = GroupVersionKind::new(group, version, kind);
@@ -83,7 +84,8 @@ fn canonical_form_is_final_and_both_encodings_agree_on_it() {
             again[name] = object[name].clone();
         }
         same(gvk, &again, &canonical);
-        let (mut read, mut written) = (through_protobuf(gvk, &canonical), canonical);
+        let mut read = through_protobuf(gvk, &canonical);
+        let mut written = canonical;
         without_empty(&mut read);
         without_empty(&mut written);
         same(gvk, &read, &written);
@@ -94,7 +96,8 @@ fn canonical_form_is_final_and_both_encodings_agree_on_it() {
 #[test]
 fn every_field_has_a_place_on_the_wire() {
     for (_, _, kind, root) in roots() {
-        let (mut open, mut seen) = (vec![root], Vec::new());
+        let mut open = vec![root];
+        let mut seen = Vec::new();
         while let Some(type_) = open.pop() {
             if seen.contains(&type_.name()) {
                 continue;

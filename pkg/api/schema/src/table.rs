@@ -33,7 +33,8 @@ const fn head(name: &[u8]) -> u64 {
     if let Some(first) = name.first_chunk() {
         return u64::from_be_bytes(*first);
     }
-    let (mut head, mut at) = ([0; size_of::<u64>()], 0);
+    let mut head = [0; size_of::<u64>()];
+    let mut at = 0;
     while at < name.len() {
         head[at] = name[at];
         at += 1;
@@ -43,7 +44,8 @@ const fn head(name: &[u8]) -> u64 {
 
 /// The head of each field's name.
 static FIELD_HEADS: [u64; FIELDS.len()] = {
-    let (mut heads, mut at) = ([0; FIELDS.len()], 0);
+    let mut heads = [0; FIELDS.len()];
+    let mut at = 0;
     while at < heads.len() {
         heads[at] = FIELDS[at].name.head();
         at += 1;
@@ -53,7 +55,8 @@ static FIELD_HEADS: [u64; FIELDS.len()] = {
 
 /// The head of each root's kind.
 static ROOT_HEADS: [u64; ROOTS.len()] = {
-    let (mut heads, mut at) = ([0; ROOTS.len()], 0);
+    let mut heads = [0; ROOTS.len()];
+    let mut at = 0;
     while at < heads.len() {
         heads[at] = ROOTS[at].kind.head();
         at += 1;

@@ -15,7 +15,8 @@ pub type Metadata<'a> = dyn Fn(&mut Value) -> Result<Vec<String>, TypeError> + '
 
 /// Converts the standard fields of embedded objects to canonical form. Returns the paths of unknown fields.
 pub fn conform(table: &Table, root: Id, object: &mut Value, metadata: &Metadata<'_>) -> Result<Vec<String>, TypeError> {
-    let (mut unknown, base) = (Vec::new(), Path::default());
+    let mut unknown = Vec::new();
+    let base = Path::default();
     walk_mut(table, root, object, &ValuePath::root(&base), &mut |fields, place| {
         identity(fields, place, metadata, &mut unknown)
     })
@@ -86,7 +87,8 @@ fn walk_mut(
 
 /// Errors in the standard fields of embedded objects.
 pub fn faults(table: &Table, root: Id, object: &Value) -> ErrorList {
-    let (mut errors, base) = (ErrorList::new(), Path::default());
+    let mut errors = ErrorList::new();
+    let base = Path::default();
     walk(table, root, object, &ValuePath::root(&base), &mut errors);
     errors
 }
@@ -116,7 +118,8 @@ fn walk(table: &Table, schema: Id, value: &Value, place: &ValuePath<'_>, errors:
 
 fn whole(errors: &mut ErrorList, at: &Path, fields: &Map<String, Value>) {
     for name in ["apiVersion", "kind"] {
-        let (at, value) = (at.child(name), fields.text(name));
+        let at = at.child(name);
+        let value = fields.text(name);
         let why = match (fields.get(name), name) {
             (None, _) => {
                 errors.push(Error::required(&at, ""));
@@ -133,7 +136,8 @@ fn whole(errors: &mut ErrorList, at: &Path, fields: &Map<String, Value>) {
         };
         errors.push(Error::invalid(&at, fields.field(name).clone(), why));
     }
-    let (at, meta) = (at.child("metadata"), fields.field("metadata"));
+    let at = at.child("metadata");
+    let meta = fields.field("metadata");
     for (name, rule) in [
         ("generateName", (|prefix| is_path_segment_name(&format!("{prefix}x"))) as fn(&str) -> Vec<String>),
         ("name", is_path_segment_name),

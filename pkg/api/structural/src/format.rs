@@ -92,7 +92,8 @@ fn is_host_name(text: &str) -> bool {
 
 /// Removes leading zeros from the numbers of an address, which upstream accepts here.
 fn plain_address(text: &str) -> String {
-    let (mut plain, mut begins) = (String::with_capacity(text.len()), true);
+    let mut plain = String::with_capacity(text.len());
+    let mut begins = true;
     let mut rest = text.chars().peekable();
     while let Some(sign) = rest.next() {
         if !begins || sign != '0' || !rest.peek().is_some_and(char::is_ascii_digit) {

@@ -11,7 +11,8 @@ use crate::table::{Id, Node, Table};
 
 /// Errors for all duplicates in an object.
 pub fn duplicates(table: &Table, root: Id, object: &Value) -> ErrorList {
-    let (mut errors, base) = (ErrorList::new(), Path::default());
+    let mut errors = ErrorList::new();
+    let base = Path::default();
     walk(table, &mut errors, root, &ValuePath::root(&base), object);
     errors
 }

@@ -8,7 +8,8 @@ use crate::table::{Flags, Id, Kind, Node, Table, Values, type_id};
 
 impl MergeSchema for Schemas {
     fn field(&self, of: TypeId, name: &str) -> Option<MergeField<'_>> {
-        let (table, node) = (self.table(), self.of(of)?);
+        let table = self.table();
+        let node = self.of(of)?;
         if node.is_resource() {
             match name {
                 "apiVersion" | "kind" => return Some(merged(ValueType::Scalar)),

@@ -67,7 +67,8 @@ fn compile(table: &Table, id: Id) -> Vec<Ready> {
 impl Table {
     /// Converts a path to a field (`.labels['a.b']`) to the notation of field errors: `labels[a.b]`.
     fn shown_path(&self, of: Id, path: &str) -> String {
-        let (mut shown, mut next) = (Path::default(), Some(of));
+        let mut shown = Path::default();
+        let mut next = Some(of);
         for name in path::names(path) {
             let node = next.map(|id| self.node(id));
             let is_key = node.is_some_and(|node| node.properties.is_empty());
@@ -124,7 +125,8 @@ struct Evaluation<'a> {
 
 /// Evaluates the rules for an object; `old` is the object before the update.
 pub fn evaluate(table: &Table, programs: &Programs, root: Id, new: &Value, old: Option<&Value>) -> Findings {
-    let (budget, base) = (Budget::new(Budget::REQUEST_MAX), Path::default());
+    let budget = Budget::new(Budget::REQUEST_MAX);
+    let base = Path::default();
     let mut evaluation = Evaluation { table, programs, budget, found: Findings::default() };
     let ratchet = Ratchet { own: old.map(|old| Pair { of: root, old, new }), around: None };
     // If the budget is used up, an error already says so.
@@ -135,7 +137,8 @@ pub fn evaluate(table: &Table, programs: &Programs, root: Id, new: &Value, old: 
 impl Evaluation<'_> {
     /// Evaluates the rules of a schema and of all schemas below it.
     fn value(&mut self, id: Id, place: &ValuePath<'_>, new: &Value, old: Option<&Value>, ratchet: Ratchet<'_>) -> Step {
-        let (table, node) = (self.table, self.table.node(id));
+        let table = self.table;
+        let node = self.table.node(id);
         if new.is_null() || !node.is(Flags::RULES) {
             return Ok(());
         }
@@ -173,11 +176,13 @@ impl Evaluation<'_> {
 
     /// Evaluates the rules of this value only.
     fn own(&mut self, id: Id, place: &ValuePath<'_>, new: &Value, old: Option<&Value>, ratchet: Ratchet<'_>) -> Step {
-        let (table, rules) = (self.table, self.table.node(id).rules());
+        let table = self.table;
+        let rules = self.table.node(id).rules();
         if rules.is_empty() {
             return Ok(());
         }
-        let (ready, kind) = (self.programs.get(table, id), table.node(id).kind.name());
+        let ready = self.programs.get(table, id);
+        let kind = table.node(id).kind.name();
         for (rule, ready) in rules.iter().zip(&*ready) {
             let program = match &ready.program {
                 Ok(program) => program,

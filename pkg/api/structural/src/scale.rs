@@ -64,7 +64,8 @@ fn of_type(path: &str, value: &Value, wanted: &str) -> String {
 /// The field at a path; none if it or a surrounding value is missing.
 fn find<'a>(object: &'a Value, path: &str) -> Result<Option<&'a Value>, String> {
     let path = path.strip_prefix('.').unwrap_or(path);
-    let (mut value, mut read) = (object, 0);
+    let mut value = object;
+    let mut read = 0;
     for name in path.split('.') {
         read += name.len() + 1;
         value = match value {

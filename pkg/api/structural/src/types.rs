@@ -120,14 +120,17 @@ fn has_identity(table: &Table, node: &Node) -> bool {
 }
 
 fn object(environment: &mut Environment, name: &str, table: &Table, node: &Node) -> Declared {
-    let (known, identity) = (&IDENTITY.0, IDENTITY.0.node(IDENTITY.1));
+    let known = &IDENTITY.0;
+    let identity = IDENTITY.0.node(IDENTITY.1);
     let adds = node.is_resource() && !has_identity(table, node);
     let own = table.properties(node).filter(|(name, _)| !adds || known.property(identity, name).is_none());
     let added = known.properties(identity).filter(|_| adds);
     let all = own.map(|(name, id)| (name, table, id)).chain(added.map(|(name, id)| (name, known, id)));
     let required = node.limit(|limit| if let Limit::Required(names) = limit { Some(names) } else { None });
     let is_required = |name: &str| required.is_some_and(|names| names.iter().any(|known| table.name(*known) == name));
-    let (mut fields, mut shapes, mut least) = (HashMap::new(), Vec::new(), 2);
+    let mut fields = HashMap::new();
+    let mut shapes = Vec::new();
+    let mut least = 2;
     for (property, table, id) in all {
         let field = escape(property).map(Cow::into_owned);
         let path = format!("{name}.{}", field.as_deref().unwrap_or(property));

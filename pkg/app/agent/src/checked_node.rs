@@ -89,7 +89,8 @@ async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniFold
 
 /// The containerd that the kubelet starts for itself.
 fn private_runtime(node: &LocalNode) -> anyhow::Result<kubelet::containerd::Options> {
-    let (agent, run) = (node.data_dir.join("agent"), &node.options.run_dir);
+    let agent = node.data_dir.join("agent");
+    let run = &node.options.run_dir;
     let own_network = node.options.flannel_backend() != "none";
     let flags = &node.options.containerd;
     let options = kubelet::containerd::Options {

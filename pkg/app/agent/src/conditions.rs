@@ -46,7 +46,8 @@ impl Conditions {
         mut health: watch::Receiver<Health>,
     ) -> anyhow::Result<()> {
         let nodes = self.informers.get::<Node>(Scope::object("", &self.node_name));
-        let (mut changes, mut has_failed) = (nodes.subscribe(), false);
+        let mut changes = nodes.subscribe();
+        let mut has_failed = false;
         loop {
             tokio::select! {
                 Some(_) = changes.next() => {}

@@ -21,7 +21,8 @@ use crate::node::{KubeletTls, LocalNode};
 
 /// The settings that the flags alone decide. Fails with all that cannot work on this machine.
 pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::Config> {
-    let (options, agent) = (&node.options, node.data_dir.join("agent"));
+    let options = &node.options;
+    let agent = node.data_dir.join("agent");
     let mut config = kubelet::Config::new(&node.name, agent.join("kubelet"), runtime);
     config.other_addresses = other_addresses(options);
     config.cloud = Cloud {
@@ -38,7 +39,8 @@ pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::
         config.node_labels.extend(labels);
     }
     config.node_taints = options.node_taint.iter().map(|text| parse_taint(text)).collect::<anyhow::Result<_>>()?;
-    let (grace, switch) = (options.shutdown_grace()?, kubelet::shutdown::Switch::default());
+    let grace = options.shutdown_grace()?;
+    let switch = kubelet::shutdown::Switch::default();
     config.node_shutdown = grace.map(|grace| kubelet::shutdown::Settings { grace, switch, logind: true });
     if let Some(file) = &options.resolv_conf {
         config.resolv_conf =
@@ -83,8 +85,8 @@ pub fn start(
     to: Connections<'_>,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
-    let (clients, tls) =
-        (to.tls.clients.clone(), pki::tls::server_config(&to.tls.identity, to.tls.clients.roots().clone())?);
+    let clients = to.tls.clients.clone();
+    let tls = pki::tls::server_config(&to.tls.identity, to.tls.clients.roots().clone())?;
     config.client = Some(to.client);
     config.node_ips = node.ips.iter().copied().collect();
     config.cluster_dns = vec![*node.network.dns_addresses().primary()];
@@ -111,10 +113,12 @@ pub fn start(
 
 /// The other Ready nodes.
 fn image_peers(node: &LocalNode, informers: Informers, tls: &KubeletTls) -> anyhow::Result<Peers> {
-    let ((roots, identity), own) = (&tls.for_peers, node.name.clone());
+    let (roots, identity) = &tls.for_peers;
+    let own = node.name.clone();
     let nodes = informers.get::<reachability::Node>(Scope::all());
     let find = move || -> BoxFuture<'static, _> {
-        let (nodes, own) = (nodes.clone(), own.clone());
+        let nodes = nodes.clone();
+        let own = own.clone();
         Box::pin(async move {
             nodes.synced().await;
             let others = nodes.store().list().into_iter().filter(|other| client::Cached::name(&**other) != own);

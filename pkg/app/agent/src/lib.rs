@@ -28,7 +28,8 @@ use crate::node::{KubeletTls, LocalNode};
 
 pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     let mut node = local_node(&options)?;
-    let (token, data_dir) = (options.token.read()?, &options.common.data_dir);
+    let token = options.token.read()?;
+    let data_dir = &options.common.data_dir;
     let has_joined = join::node::has_joined(data_dir);
     ensure!(has_joined || token.is_some(), join::Error::TokenNeeded);
     // The flags and the machine are checked before anything is written.

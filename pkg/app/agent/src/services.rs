@@ -25,7 +25,9 @@ pub fn start_peer_checks(node: &LocalNode, informers: Informers, shutdown: &Shut
         node.silent_nodes.set(Default::default());
         return;
     }
-    let (node_name, network, peers) = (node.name.clone(), peer_network(&node.options), node.peers.clone());
+    let node_name = node.name.clone();
+    let network = peer_network(&node.options);
+    let peers = node.peers.clone();
     let silent_nodes = node.silent_nodes.clone();
     let config = reachability::Config { informers, node_name, network, file, peers, silent_nodes };
     supervise("peer checks", shutdown, move || reachability::run(config.clone()));

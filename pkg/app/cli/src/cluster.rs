@@ -30,7 +30,8 @@ const PROGRAM: Program = Program {
 
 pub async fn run(ClusterArguments { file: path, timeout, command }: ClusterArguments) -> anyhow::Result<()> {
     let is_confirmed = matches!(command, ClusterCommand::Apply { yes: true, .. } | ClusterCommand::Reset { yes: true });
-    let (say, confirm) = (|line: &str| println!("{line}"), |question: &str| is_confirmed || ask(question));
+    let say = |line: &str| println!("{line}");
+    let confirm = |question: &str| is_confirmed || ask(question);
     if matches!(command, ClusterCommand::Init) {
         return init(&path);
     }

@@ -56,7 +56,8 @@ fn copy_input(folder: &Path) -> anyhow::Result<tempfile::NamedTempFile> {
         !std::io::stdin().is_terminal(),
         "standard input is a terminal; try `docker save IMAGE | coracle image import -`"
     );
-    let (mut copy, bar) = (tempfile::NamedTempFile::new_in(folder)?, bar("reading {bytes} {bytes_per_sec}"));
+    let mut copy = tempfile::NamedTempFile::new_in(folder)?;
+    let bar = bar("reading {bytes} {bytes_per_sec}");
     let copied = std::io::copy(&mut bar.wrap_read(std::io::stdin().lock()), &mut copy);
     bar.finish_and_clear();
     copied.context("copying standard input")?;

@@ -58,7 +58,8 @@ async fn perform(admin: &AdminOptions, operation: Operation) -> anyhow::Result<(
         kube::Error::Api(status) => anyhow!(status.message),
         error => anyhow!(raw::root_cause(&error)),
     })?;
-    let (mut printed, mut answered) = (0, Instant::now());
+    let mut printed = 0;
+    let mut answered = Instant::now();
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         let progress = match report(admin).await {
@@ -94,7 +95,9 @@ fn print_servers(report: &Report, head: [&str; 3], rows: impl Fn(&ServerReport) 
         table.extend(rows(server).into_iter().map(|[a, b, c]| [name.clone(), a, b, c]));
     }
     let width = |column: usize| table.iter().map(|row| row[column].len()).max().unwrap_or(0) + 3;
-    let (first, second, third) = (width(0), width(1), width(2));
+    let first = width(0);
+    let second = width(1);
+    let third = width(2);
     table.iter().for_each(|[a, b, c, d]| println!("{a:first$}{b:second$}{c:third$}{d}"));
 }
 

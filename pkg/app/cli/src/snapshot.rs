@@ -110,7 +110,8 @@ impl ServerSnapshots {
                 self.0.data_dir.join("server").display()
             );
         };
-        let (bar, lines) = (progress_bar(), pin!(lines));
+        let bar = progress_bar();
+        let lines = pin!(lines);
         let answer = tokio::select! {
             answer = follow(lines, &bar) => answer?,
             // The server cancels the snapshot when this process disconnects.

@@ -161,7 +161,8 @@ mod tests {
         assert!(table.contains("2.0 KiB") && table.contains("01234567 ") && table.contains(" ok"), "{table}");
         assert_eq!(problems, Vec::<String>::new());
 
-        let (mut full, mut wrong) = (member("a"), member("b"));
+        let mut full = member("a");
+        let mut wrong = member("b");
         full["full"] = json!(true);
         wrong["problem"] = json!("the state of this server differs from that of the others at revision 7");
         let gone = json!({ "name": "c", "reachable": false });

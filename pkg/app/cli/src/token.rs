@@ -123,7 +123,8 @@ async fn rotate(admin: &AdminOptions, data_dir: &Path) -> anyhow::Result<()> {
     if !file.exists() {
         bail!("{} does not exist: run this on a server, as root, with its --data-dir", file.display());
     }
-    let (api, ca_pem) = (secrets(admin).await?, signing_authority(admin)?);
+    let api = secrets(admin).await?;
+    let ca_pem = signing_authority(admin)?;
     let secret = pki::random_secret()?;
     let mut known = api.get(join_token::SECRET).await?;
     let data = known.data.get_or_insert_default();

@@ -124,7 +124,8 @@ fn insert(cli: &Command, mut arguments: Vec<OsString>, settings: &Settings, runs
 
 /// Removes the settings of k3s from a command line.
 fn take_foreign(command: &Command, arguments: &mut Vec<OsString>) -> Vec<(&'static k3s::table::Row, Vec<String>)> {
-    let (mut found, mut rest) = (Vec::new(), std::mem::take(arguments).into_iter());
+    let mut found = Vec::new();
+    let mut rest = std::mem::take(arguments).into_iter();
     while let Some(argument) = rest.next() {
         let text = argument.to_str().unwrap_or_default();
         let (flag, value) = text.split_once('=').map_or((text, None), |(flag, value)| (flag, Some(value.to_owned())));
@@ -165,7 +166,9 @@ fn is_private(file: &Path) -> bool {
 
 /// Finds the innermost command, and its position in the command line.
 fn named<'a>(cli: &'a Command, arguments: &[OsString]) -> (usize, &'a Command) {
-    let (mut at, mut command, mut is_value) = (0, cli, false);
+    let mut at = 0;
+    let mut command = cli;
+    let mut is_value = false;
     for (index, argument) in arguments.iter().enumerate().skip(1) {
         let text = argument.to_str().unwrap_or("");
         if std::mem::take(&mut is_value) {

@@ -117,7 +117,8 @@ impl<'a> Flags<'a> {
         assigned.sort_by_key(|(precedence, flag, ..)| (flag.get_long(), *precedence));
         let mut all = Vec::new();
         for (at, (_, flag, values, place)) in assigned.iter().enumerate() {
-            let (name, repeats) = (flag.get_long().unwrap_or_default(), matches!(flag.get_action(), Append));
+            let name = flag.get_long().unwrap_or_default();
+            let repeats = matches!(flag.get_action(), Append);
             let is_overridden =
                 assigned.get(at + 1).is_some_and(|next| next.1 == *flag) || self.taken.iter().any(|one| one == name);
             if is_overridden && !repeats {
@@ -125,7 +126,8 @@ impl<'a> Flags<'a> {
             }
             // Some flags take several values in one text.
             for value in if repeats { values.clone() } else { vec![values.join(",")] } {
-                let (argument, is_switch) = (format!("--{name}={value}"), !flag.get_action().takes_values());
+                let argument = format!("--{name}={value}");
+                let is_switch = !flag.get_action().takes_values();
                 match config_keys::objection(flag, &argument).filter(|_| !is_switch || k3s::boolean(&value).is_none()) {
                     Some(objection) => self.refuse(format!("{place}: {objection}"), true),
                     None => all.push(argument),

@@ -66,7 +66,8 @@ fn parse_permit_duration(text: &str) -> Result<Duration, String> {
 }
 
 fn parse_grace(text: &str) -> Result<Duration, String> {
-    let (grace, least) = (crate::parsers::parse_duration(text)?, controller::NODE_GRACE_MIN);
+    let grace = crate::parsers::parse_duration(text)?;
+    let least = controller::NODE_GRACE_MIN;
     if grace < least {
         return Err(format!("nodes send a heartbeat every 10s, so the grace period must be at least {least:?}"));
     }

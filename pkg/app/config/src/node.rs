@@ -91,7 +91,8 @@ impl NodeOptions {
 
     /// The time that pods get when the machine shuts down; `None` if that is disabled.
     pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::Grace>, ShutdownGraceError> {
-        let (total, critical) = (self.shutdown_grace_period, self.shutdown_grace_period_critical_pods);
+        let total = self.shutdown_grace_period;
+        let critical = self.shutdown_grace_period_critical_pods;
         if total.is_zero() {
             return Ok(None);
         }

@@ -32,8 +32,9 @@ pub struct StoreOptions {
 impl StoreOptions {
     /// Fails if the flags do not fit together.
     pub fn timing(&self) -> anyhow::Result<Timing> {
-        let (heartbeat, min, max) =
-            (self.store_heartbeat_interval, self.store_election_timeout, self.store_election_timeout_max);
+        let heartbeat = self.store_heartbeat_interval;
+        let min = self.store_election_timeout;
+        let max = self.store_election_timeout_max;
         ensure!(heartbeat >= Duration::from_millis(10), "--store-heartbeat-interval must be at least 10ms");
         ensure!(
             min >= heartbeat * 5,

@@ -138,7 +138,8 @@ fn parse_range(text: &str) -> Result<AddressRange, String> {
 }
 
 fn shown(range: &AddressRange) -> String {
-    let (first, last) = (range.start(), range.end());
+    let first = range.start();
+    let last = range.end();
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 

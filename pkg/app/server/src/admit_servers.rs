@@ -53,7 +53,8 @@ impl JoinApi {
         keys: KeysApi,
         accepts_servers: bool,
     ) -> Self {
-        let (options, pki) = (&context.options, context.pki.clone());
+        let options = &context.options;
+        let pki = context.pki.clone();
         let network = &options.network;
         let ranges = network.ranges();
         let cluster = ClusterInfo {

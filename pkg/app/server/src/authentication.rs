@@ -74,8 +74,8 @@ impl Authentication {
     pub async fn with_webhook(self, options: &AuthenticationOptions) -> anyhow::Result<Self> {
         let file = options.authentication_token_webhook_config_file.as_deref();
         let endpoint = security::webhook("authentication-token-webhook-config-file", file).await?;
-        let (version, lifetime) =
-            (options.authentication_token_webhook_version.clone(), options.authentication_token_webhook_cache_ttl);
+        let version = options.authentication_token_webhook_version.clone();
+        let lifetime = options.authentication_token_webhook_cache_ttl;
         Ok(Self { webhook: endpoint.map(|endpoint| (endpoint, version, lifetime)), ..self })
     }
 
@@ -130,7 +130,8 @@ impl Authentication {
     fn keep(&self, issuers: Arc<Issuers>, shutdown: &Shutdown) {
         let this = self.clone();
         supervise("authentication configuration", shutdown, move || {
-            let (this, issuers) = (this.clone(), issuers.clone());
+            let this = this.clone();
+            let issuers = issuers.clone();
             async move { this.follow(&issuers).await }
         });
     }

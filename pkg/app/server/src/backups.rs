@@ -28,7 +28,8 @@ pub fn start(
         ..ObjectReference::default()
     };
     let report = move |reason: &str, message: &str| recorder.event(&node, EventType::Warning, reason, message);
-    let (flags, sending) = (&options.snapshots, &options.offsite);
+    let flags = &options.snapshots;
+    let sending = &options.offsite;
     let cron = flags.snapshot_schedule_cron.clone();
     let schedule = Schedule {
         next_time: move |now| cron.next(now),
@@ -36,7 +37,8 @@ pub fn start(
         retention: flags.snapshot_retention,
     };
     if let Some(offsite) = offsite.clone().filter(|_| sending.log_archive) {
-        let (interval, report) = (sending.log_archive_interval, report.clone());
+        let interval = sending.log_archive_interval;
+        let report = report.clone();
         let archiver = Archiver { offsite, keeper: keeper.clone(), interval, report };
         let stop = archive_stop.clone();
         archive_stop.spawn(async move { archiver.run(&stop).await });
@@ -56,7 +58,8 @@ pub fn start(
     }
     let storage = keeper.storage().clone();
     until(shutdown, async move { backup::lineage::share(&storage).await });
-    let (mut problems, storage) = (keeper.health().problems(), keeper.storage().clone());
+    let mut problems = keeper.health().problems();
+    let storage = keeper.storage().clone();
     problems.mark_changed();
     until(shutdown, async move {
         while problems.changed().await.is_ok() {

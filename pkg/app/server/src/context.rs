@@ -96,7 +96,8 @@ impl ServerContext {
 
     /// Signs tokens of ServiceAccounts.
     pub fn token_issuer(&self) -> auth::token::Issuer {
-        let (issuers, given) = (account_issuers(&self.options), &self.options.authentication.api_audiences);
+        let issuers = account_issuers(&self.options);
+        let given = &self.options.authentication.api_audiences;
         let audiences: Vec<&str> = if given.is_empty() { &issuers } else { given }.iter().map(String::as_str).collect();
         let issuer = auth::token::Issuer::new(self.pki.service_keys(), &issuers[0], &audiences, Arc::new(SystemClock));
         issuer.also_known_as(&issuers[1..])

@@ -57,10 +57,13 @@ pub fn start(
             local_storage: local_storage(options)?,
             load_balancer: load_balancer(options),
         };
-        let (pki, names) = (context.pki.clone(), context.api_server_names.clone());
+        let pki = context.pki.clone();
+        let names = context.api_server_names.clone();
         let links = links.clone();
         let start = move |timings, stop: &Shutdown| {
-            let (controllers, pki, names) = (controllers.clone(), pki.clone(), names.clone());
+            let controllers = controllers.clone();
+            let pki = pki.clone();
+            let names = names.clone();
             let run = move |term: &Shutdown| {
                 term.spawn(run_controllers(controllers.clone(), pki.clone(), names.clone(), timings, term.clone()))
             };
@@ -82,7 +85,8 @@ async fn run_controllers(
 ) {
     let roots = pki.roots(pki::Ca::Server);
     while !stop.is_triggered() {
-        let (mut changes, run) = (roots.changes(), stop.child());
+        let mut changes = roots.changes();
+        let run = stop.child();
         let reserved = pki::Sans { hostnames: reserved.hostnames.clone(), ips: reserved.ips.clone() };
         let signers = controller::Signers { client_ca: pki.client_ca(), server_ca: pki.server_ca(), reserved };
         let current = loops::Controllers { root_ca_pem: roots.to_pem(), signers: Some(signers), ..controllers.clone() };

@@ -19,7 +19,8 @@ pub fn start(
     node: &LocalNode,
     shutdown: &Shutdown,
 ) -> watch::Receiver<bool> {
-    let (options, stop) = (&context.options, shutdown.clone());
+    let options = &context.options;
+    let stop = shutdown.clone();
     let (has_routes, receiver) = watch::channel(false);
     if options.disable_agent {
         return receiver;

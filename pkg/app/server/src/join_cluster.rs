@@ -67,9 +67,11 @@ async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &st
         agent_token: options.member.agent_token().map(auth::authn::join_token::hash),
     };
     let keys = cluster.request_keys(&request).await?;
-    let (ca_pem, name) = (cluster.ca_pem().to_owned(), name.to_owned());
+    let ca_pem = cluster.ca_pem().to_owned();
+    let name = name.to_owned();
     let request_membership = Box::new(move |request| {
-        let (cluster, name) = (cluster.clone(), name.clone());
+        let cluster = cluster.clone();
+        let name = name.clone();
         Box::pin(async move { cluster.request_membership(&name, &request).await }) as _
     });
     Ok(Admitted { ca_pem, keys, request_membership })

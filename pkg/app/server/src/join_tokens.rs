@@ -22,7 +22,8 @@ use crate::context::ServerContext;
 pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<()> {
     let api: Api<Secret> = Api::namespaced(client, "kube-system");
     let hash = |token: &str| ByteString(join_token::hash(token).into_bytes());
-    let (server, agent) = (hash(&context.token.secret), context.options.member.agent_token().map(hash));
+    let server = hash(&context.token.secret);
+    let agent = context.options.member.agent_token().map(hash);
     let Some(mut known) = api.get_opt(join_token::SECRET).await? else {
         let mut data = BTreeMap::from([(join_token::SERVER.to_owned(), server)]);
         data.extend(agent.map(|agent| (join_token::AGENT.to_owned(), agent)));

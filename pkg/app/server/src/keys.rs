@@ -44,7 +44,8 @@ fn write_files(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
 }
 
 pub fn rotations(context: &ServerContext, storage: Storage) -> Rotations {
-    let (options, pki) = (Arc::clone(&context.options), context.pki.clone());
+    let options = Arc::clone(&context.options);
+    let pki = context.pki.clone();
     let write_files = Box::new(move || write_files(&options, &pki).map_err(|error| format!("{error:#}").into()));
     Rotations::new(rotation::Server {
         pki: context.pki.clone(),
@@ -59,8 +60,9 @@ pub fn rotations(context: &ServerContext, storage: Storage) -> Rotations {
 
 /// Renews the server's certificates and the administrator's kubeconfig until shutdown.
 pub fn keep_renewed(context: &ServerContext, shutdown: &Shutdown) {
-    let (options, pki, certificates) =
-        (Arc::clone(&context.options), context.pki.clone(), context.certificates.clone());
+    let options = Arc::clone(&context.options);
+    let pki = context.pki.clone();
+    let certificates = context.certificates.clone();
     pki::renewal::keep_renewed(shutdown, move || {
         certificates.renew()?;
         write_files(&options, &pki)

@@ -58,7 +58,8 @@ use crate::virtual_addresses::VirtualAddresses;
 const MAJORITY_PATIENCE: Duration = Duration::from_secs(1);
 
 pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
-    let (started, options) = (Instant::now(), options.with_implied());
+    let started = Instant::now();
+    let options = options.with_implied();
     let stages = Stages::default();
     let Checked { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
         check(&options, &stages.api).await?;
@@ -96,7 +97,8 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     kubeconfig::write(&context.options, &context.pki)?;
     server.follow_majority();
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
-    let (admin, addresses) = (clients::admin(&server), VirtualAddresses::default());
+    let admin = clients::admin(&server);
+    let addresses = VirtualAddresses::default();
     let running = Running {
         context: &context,
         server: &server,

@@ -35,7 +35,8 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
 
 /// The kubelet's certificate is issued here, without a request to the cluster: this server would sign it anyway.
 pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
-    let (certificates, pki) = (&context.certificates, &context.pki);
+    let certificates = &context.certificates;
+    let pki = &context.pki;
     let for_peers = (pki.roots(pki::Ca::Server), certificates.kubelet_client().clone());
     let (certificate, key) = certificates.node_client_files();
     let server = kubeconfig::local_address(&context.options).to_string();
@@ -54,7 +55,9 @@ pub fn start_metadata(node: &LocalNode, client: Client, shutdown: &Shutdown) {
     let informers = Informers::new(client.clone(), shutdown.clone());
     let name = node.name.clone();
     supervise("silent nodes", shutdown, {
-        let (informers, name, silent) = (informers.clone(), name.clone(), node.silent_nodes.clone());
+        let informers = informers.clone();
+        let name = name.clone();
+        let silent = node.silent_nodes.clone();
         move || silent_nodes::publish(informers.clone(), name.clone(), silent.clone())
     });
     supervise("node role", shutdown, move || label_role(client.clone(), informers.clone(), name.clone()));

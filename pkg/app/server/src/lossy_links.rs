@@ -25,7 +25,9 @@ pub struct LossyLinks {
 
 impl LossyLinks {
     pub fn start(&self, storage: &Storage, shutdown: &Shutdown) {
-        let (links, storage, stop) = (self.clone(), storage.clone(), shutdown.clone());
+        let links = self.clone();
+        let storage = storage.clone();
+        let stop = shutdown.clone();
         shutdown.spawn(async move {
             let (servers, to_judge) = watch::channel(OtherServers::new());
             let judging = async {
@@ -43,7 +45,8 @@ impl LossyLinks {
     }
 
     async fn pass_on(&self, storage: &Storage, servers: watch::Sender<OtherServers>) {
-        let (mut roster, mut judgement) = (storage.roster(), self.judgement());
+        let mut roster = storage.roster();
+        let mut judgement = self.judgement();
         loop {
             let Roster { others, other_leader } = roster.borrow_and_update().clone();
             let Judgement { standing, shunned, excused } = judgement.borrow_and_update().clone();
@@ -68,7 +71,8 @@ impl LossyLinks {
         shutdown: &Shutdown,
         start: impl Fn(&Shutdown) -> JoinHandle<()> + Send + 'static,
     ) -> JoinHandle<()> {
-        let (mut is_bad, stop) = (self.is_bad_place.subscribe(), shutdown.clone());
+        let mut is_bad = self.is_bad_place.subscribe();
+        let stop = shutdown.clone();
         shutdown.spawn(async move {
             let mut has_paused = false;
             while !stop.is_triggered() {
@@ -111,10 +115,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lossy_server_leaves_its_lease_once_and_stays_a_candidate() {
-        let (links, shutdown, runs) = (LossyLinks::default(), Shutdown::new(), watch::Sender::new(false));
+        let links = LossyLinks::default();
+        let shutdown = Shutdown::new();
+        let runs = watch::Sender::new(false);
         let seen = runs.subscribe();
         let task = links.run_elected(&shutdown, move |term| {
-            let (runs, term) = (runs.clone(), term.clone());
+            let runs = runs.clone();
+            let term = term.clone();
             tokio::spawn(async move {
                 runs.send_replace(true);
                 term.triggered().await;

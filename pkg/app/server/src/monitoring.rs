@@ -47,9 +47,13 @@ pub async fn serve(context: &ServerContext, server: &apiserver::Server, shutdown
 /// A store-only server has no opinion.
 pub fn start_services(options: &ServerOptions, storage: &Storage, admin: &Client, shutdown: &Shutdown) {
     for (_, name, port) in components(options).into_iter().filter(|_| !options.disable_apiserver) {
-        let (admin, leads, stop) = (admin.clone(), storage.leadership(), shutdown.clone());
+        let admin = admin.clone();
+        let leads = storage.leadership();
+        let stop = shutdown.clone();
         supervise("Services for metrics", shutdown, move || {
-            let (admin, mut leads, stop) = (admin.clone(), leads.clone(), stop.clone());
+            let admin = admin.clone();
+            let mut leads = leads.clone();
+            let stop = stop.clone();
             async move {
                 while leads.wait_for(|leads| *leads).await.is_ok() {
                     let term = stop.child();

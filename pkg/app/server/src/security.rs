@@ -64,7 +64,8 @@ impl Security {
         if let Some(path) = &flags.admission_control_config_file {
             admission.read_file(path).context("--admission-control-config-file")?;
         }
-        let (webhook, auditor) = (authorization_webhook(flags).await?, auditor(&options.audit, shutdown).await?);
+        let webhook = authorization_webhook(flags).await?;
+        let auditor = auditor(&options.audit, shutdown).await?;
         Ok(Self { modes: flags.authorization_mode.clone(), webhook, admission, auditor })
     }
 
@@ -91,8 +92,8 @@ async fn authorization_webhook(flags: &AuthorizationOptions) -> anyhow::Result<O
         has(AuthorizationMode::Webhook) == endpoint.is_some(),
         "give Webhook in --authorization-mode together with --authorization-webhook-config-file"
     );
-    let (allowed, refused) =
-        (flags.authorization_webhook_cache_authorized_ttl, flags.authorization_webhook_cache_unauthorized_ttl);
+    let allowed = flags.authorization_webhook_cache_authorized_ttl;
+    let refused = flags.authorization_webhook_cache_unauthorized_ttl;
     Ok(endpoint.map(|endpoint| {
         Arc::new(AuthorizationWebhook::new(endpoint, &flags.authorization_webhook_version, allowed, refused)) as _
     }))

@@ -66,7 +66,8 @@ impl Snapshots for SnapshotApi {
     async fn save(&self, request: SaveRequest) -> ApiResult<Progress> {
         folder::check_name(&request.name).map_err(api_error)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
-        let (Self(keeper, offsite), saving) = (self.clone(), Arc::<Saving>::default());
+        let Self(keeper, offsite) = self.clone();
+        let saving = Arc::<Saving>::default();
         let watched = saving.clone();
         let task = tokio::spawn(async move {
             let saved = keeper.save(&request.name, watched).await.map_err(api_error)?;

@@ -62,15 +62,18 @@ impl<'a> Cursor<'a> {
     /// Moves past a string and returns the text between its quotes, with the escapes.
     pub fn string(&mut self) -> Option<&'a [u8]> {
         self.take(b'"').then_some(())?;
-        let (start, end) = (self.at, end_of_string(self.text, self.at - 1)?);
+        let start = self.at;
+        let end = end_of_string(self.text, self.at - 1)?;
         self.at = end + 1;
         Some(&self.text[start..end])
     }
 
     /// Moves past a value and returns its text.
     pub fn skip(&mut self) -> Option<&'a [u8]> {
-        let (text, start) = (self.text, self.at);
-        let (mut at, mut depth) = (start, 0_u32);
+        let text = self.text;
+        let start = self.at;
+        let mut at = start;
+        let mut depth = 0_u32;
         loop {
             match *text.get(at)? {
                 b'"' => at = end_of_string(text, at)?,
@@ -179,7 +182,8 @@ mod tests {
 
     #[test]
     fn skipped_values_equal_their_text() {
-        let (object, mut seen) = (sample(), Vec::new());
+        let object = sample();
+        let mut seen = Vec::new();
         let text = object.to_string();
         let mut cursor = Cursor::new(text.as_bytes());
         cursor.fields(|cursor, _| cursor.skip().map(|value| seen.push(value))).unwrap();

@@ -213,7 +213,8 @@ impl<'de> DeserializeSeed<'de> for Node<'_> {
         if self.depth > DEPTH_MAX {
             return Err(D::Error::custom(TooLarge::Depth));
         }
-        let (notes, is_item) = (self.notes, matches!(self.parent, Some(ValuePath { step: Step::Index(_), .. })));
+        let notes = self.notes;
+        let is_item = matches!(self.parent, Some(ValuePath { step: Step::Index(_), .. }));
         let value = deserializer.deserialize_any(self)?;
         let own = match &value {
             Value::String(text) => text.len(),

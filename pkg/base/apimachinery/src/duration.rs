@@ -6,7 +6,8 @@ pub fn human_duration(seconds: i64) -> String {
         return "<invalid>".to_owned();
     }
     let seconds = seconds.max(0);
-    let (minutes, hours) = (seconds / 60, seconds / 3600);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
     match () {
         () if seconds < 120 => format!("{seconds}s"),
         () if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
@@ -72,7 +73,8 @@ pub fn format_go_duration(nanos: i64) -> String {
         1_000..1_000_000 => fraction(n, 1_000, "µs"),
         1_000_000..1_000_000_000 => fraction(n, 1_000_000, "ms"),
         _ => {
-            let (hours, minutes) = (n / 3_600_000_000_000, n / 60_000_000_000 % 60);
+            let hours = n / 3_600_000_000_000;
+            let minutes = n / 60_000_000_000 % 60;
             let seconds = fraction(n % 60_000_000_000, 1_000_000_000, "s");
             match (hours, minutes) {
                 (0, 0) => seconds,

@@ -95,7 +95,9 @@ pub fn escape(value: &str) -> String {
 
 /// Splits at commas that are not escaped.
 fn split_terms(text: &str) -> Vec<&str> {
-    let (mut terms, mut start, mut escaped) = (Vec::new(), 0, false);
+    let mut terms = Vec::new();
+    let mut start = 0;
+    let mut escaped = false;
     for (i, c) in text.char_indices() {
         match c {
             _ if escaped => escaped = false,

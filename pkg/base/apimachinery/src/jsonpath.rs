@@ -130,7 +130,8 @@ impl JsonPath {
 
 /// Splits off the name before the next dot or bracket; `\.` is a dot in the name.
 fn field(text: &str) -> (Option<Step>, &str) {
-    let (mut name, mut escaped) = (String::new(), false);
+    let mut name = String::new();
+    let mut escaped = false;
     let mut end = text.len();
     for (at, c) in text.char_indices() {
         match c {
@@ -170,7 +171,8 @@ fn closing(text: &str) -> Option<usize> {
 
 /// The characters outside quotes, with their positions.
 fn unquoted(text: &str) -> impl Iterator<Item = (usize, char)> {
-    let (mut quote, mut escaped) = (None, false);
+    let mut quote = None;
+    let mut escaped = false;
     text.char_indices().filter(move |(_, c)| {
         match (*c, quote) {
             _ if escaped => escaped = false,
@@ -189,7 +191,8 @@ fn brackets(inner: &str, filters: usize) -> Result<Step, JsonPathError> {
         return filter_of(filter, filters);
     }
     let commas = unquoted(inner).filter(|(_, c)| *c == ',').map(|(at, _)| at);
-    let (mut steps, mut start) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut start = 0;
     for end in commas.chain([inner.len()]) {
         steps.push(choice(inner[start..end].trim())?);
         start = end + 1;
@@ -265,7 +268,8 @@ impl Step {
             }
             (Self::Slice(start, end, step), Value::Array(items)) => {
                 let bound = |index: i64| from_start(index, items).unwrap_or(0).min(items.len());
-                let (start, end) = (start.map_or(0, bound), end.map_or(items.len(), bound));
+                let start = start.map_or(0, bound);
+                let end = end.map_or(items.len(), bound);
                 items.get(start..end).unwrap_or_default().iter().step_by(*step).take(VALUES_MAX).collect()
             }
             (Self::Descend, value) => {

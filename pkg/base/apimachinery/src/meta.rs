@@ -76,7 +76,8 @@ impl ObjectExt for Value {
     }
     fn at(&self, path: &str) -> Option<&Value> {
         // Paths are short: comparing each byte is cheaper than a search that is optimized for long texts.
-        let (mut value, mut rest) = (self, path);
+        let mut value = self;
+        let mut rest = path;
         while let Some(end) = rest.bytes().position(|byte| byte == b'/') {
             value = value.get(&rest[..end])?;
             rest = &rest[end + 1..];

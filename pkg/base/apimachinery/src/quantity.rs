@@ -238,7 +238,8 @@ fn scale_binary(digits: &str, fraction: &str, exponent: i32) -> i128 {
         let numerator = number(kept).unwrap_or(0);
         // numerator < 10^18 and factor * NANO < 2^90: split the product to stay in range.
         let product = numerator * factor;
-        let (quotient, rest) = (product / divisor, product % divisor);
+        let quotient = product / divisor;
+        let rest = product % divisor;
         nanos += quotient * NANO + (rest * NANO + divisor - 1) / divisor;
     }
     nanos.min(MAX)

@@ -98,7 +98,8 @@ fn parse_error(text: &str, layout: &'static str) -> TimeError {
 
 /// Whole seconds from `then` to `now`, both RFC 3339; `None` if one of them is not a time.
 pub fn seconds_between(then: &str, now: &str) -> Option<i64> {
-    let (then, now) = (parse(then)?, parse(now)?);
+    let then = parse(then)?;
+    let now = parse(now)?;
     now.since((Unit::Second, then)).ok().map(|span| span.get_seconds())
 }
 

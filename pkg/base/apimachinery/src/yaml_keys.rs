@@ -72,7 +72,8 @@ impl<'de> Visitor<'de> for Walk {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Self::Value, A::Error> {
-        let (mut all, mut keys) = (Vec::new(), HashSet::new());
+        let mut all = Vec::new();
+        let mut keys = HashSet::new();
         while let Some(key) = access.next_key::<String>()? {
             if all.len() >= STRICT_ERRORS_MAX {
                 access.next_value::<IgnoredAny>()?;

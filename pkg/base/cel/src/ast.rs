@@ -145,7 +145,8 @@ impl Expr {
 
     /// `a.b.c` of a chain of fields.
     pub fn qualified_name(&self) -> Option<String> {
-        let (mut fields, mut expr) = (Vec::new(), self);
+        let mut fields = Vec::new();
+        let mut expr = self;
         loop {
             match &expr.kind {
                 Kind::Select { operand, field, test: false } => {

@@ -98,7 +98,8 @@ impl fmt::Display for Issues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut sorted: Vec<&Issue> = self.list.iter().collect();
         sorted.sort_by_key(|issue| issue.at.map_or(0, |at| at + 1));
-        let (mut text, mut told) = (String::new(), 0);
+        let mut text = String::new();
+        let mut told = 0;
         for issue in sorted {
             if text.len() > TEXT_MAX {
                 break;

@@ -93,7 +93,8 @@ const DRIVER_MAX: u64 = 63;
 const ATTRIBUTE_MAX: u64 = 64;
 
 static DEVICE_SHAPE: LazyLock<Arc<Shape>> = LazyLock::new(|| {
-    let (domain, identifier) = (Shape::simple(DOMAIN_MAX), Shape::simple(IDENTIFIER_MAX));
+    let domain = Shape::simple(DOMAIN_MAX);
+    let identifier = Shape::simple(IDENTIFIER_MAX);
     let most = ATTRIBUTES_AND_CAPACITIES_MAX;
     let attributes = Shape::named_map(identifier.clone(), Shape::simple(ATTRIBUTE_MAX), most);
     let capacities = Shape::map(identifier, Shape::simple(0), most);

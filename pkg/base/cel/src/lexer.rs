@@ -108,7 +108,8 @@ impl<'a> Lexer<'a> {
 
     /// The text of a range without the skipped parts.
     pub fn readable(&self, range: Range<usize>) -> String {
-        let (mut text, mut at) = (String::new(), range.start);
+        let mut text = String::new();
+        let mut at = range.start;
         for refused in self.refused.iter().filter(|r| range.start <= r.start && r.end <= range.end) {
             text.push_str(&self.text[at..refused.start]);
             at = refused.end;
@@ -211,7 +212,8 @@ fn string(bytes: &[u8]) -> (Scan, bool) {
     let prefix = usize::from(is_bytes) + usize::from(is_raw);
     let Some(quote @ (b'"' | b'\'')) = bytes.get(prefix).copied() else { return (Scan::default(), false) };
     let body = &bytes[prefix..];
-    let (short, long) = (short_string(body, quote, is_raw), long_string(body, quote, is_raw));
+    let short = short_string(body, quote, is_raw);
+    let long = long_string(body, quote, is_raw);
     let ahead = |length: usize| if length == 0 { 0 } else { prefix + length };
     (Scan { end: ahead(short.end.max(long.end)), reach: ahead(short.reach.max(long.reach)) }, is_bytes)
 }

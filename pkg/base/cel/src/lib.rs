@@ -136,7 +136,8 @@ fn with_deep_stack<T: Send>(work: impl FnOnce() -> T + Send) -> std::io::Result<
 /// An upper limit of the nesting depth: the number of opening brackets, and of all other characters that can start a
 /// level.
 fn levels(text: &str) -> usize {
-    let (mut open, mut most) = (0_usize, 0);
+    let mut open = 0_usize;
+    let mut most = 0;
     for byte in text.bytes() {
         match byte {
             b'(' | b'[' | b'{' | b'?' => open += 1,

@@ -45,7 +45,8 @@ fn unquote(text: &str, is_bytes: bool) -> Result<Vec<u8>, String> {
     if is_raw || !body.contains('\\') {
         return Ok(body.as_bytes().to_vec());
     }
-    let (mut value, mut rest) = (Vec::with_capacity(body.len()), body);
+    let mut value = Vec::with_capacity(body.len());
+    let mut rest = body;
     while let Some(at) = rest.find('\\') {
         value.extend_from_slice(&rest.as_bytes()[..at]);
         rest = escape(&mut value, &rest[at + 1..], is_bytes)?;

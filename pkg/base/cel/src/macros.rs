@@ -182,7 +182,8 @@ impl Loop {
 
     /// A loop that builds a value from all items.
     fn gather(self, init: Expr, step: Expr) -> Expr {
-        let (condition, result) = (self.bool(true), self.accumulator());
+        let condition = self.bool(true);
+        let result = self.accumulator();
         self.end(init, condition, step, result)
     }
 }
@@ -190,7 +191,8 @@ impl Loop {
 fn all(used: Use) -> Expanded {
     let mut loops = Loop::quantifier(used)?;
     let predicate = loops.arg();
-    let (init, result) = (loops.bool(true), loops.accumulator());
+    let init = loops.bool(true);
+    let result = loops.accumulator();
     let condition = loops.call(operator::NOT_STRICTLY_FALSE, vec![loops.accumulator()]);
     let step = loops.call(operator::AND, vec![loops.accumulator(), predicate]);
     Ok(loops.end(init, condition, step, result))
@@ -199,7 +201,8 @@ fn all(used: Use) -> Expanded {
 fn exists(used: Use) -> Expanded {
     let mut loops = Loop::quantifier(used)?;
     let predicate = loops.arg();
-    let (init, result) = (loops.bool(false), loops.accumulator());
+    let init = loops.bool(false);
+    let result = loops.accumulator();
     let not_yet = loops.call(operator::NOT, vec![loops.accumulator()]);
     let condition = loops.call(operator::NOT_STRICTLY_FALSE, vec![not_yet]);
     let step = loops.call(operator::OR, vec![loops.accumulator(), predicate]);
@@ -209,7 +212,8 @@ fn exists(used: Use) -> Expanded {
 fn exists_one(used: Use) -> Expanded {
     let mut loops = Loop::quantifier(used)?;
     let predicate = loops.arg();
-    let (init, condition) = (loops.int(0), loops.bool(true));
+    let init = loops.int(0);
+    let condition = loops.bool(true);
     let more = loops.call(operator::ADD, vec![loops.accumulator(), loops.int(1)]);
     let step = loops.when(Some(predicate), more);
     let result = loops.call(operator::EQUAL, vec![loops.accumulator(), loops.int(1)]);
@@ -221,7 +225,8 @@ fn collect(mut loops: Loop, has_filter: bool) -> Expr {
     let filter = has_filter.then(|| loops.arg());
     let transform = loops.arg();
     let more = loops.call(operator::ADD, vec![loops.accumulator(), loops.list(Some(transform))]);
-    let (init, step) = (loops.list(None), loops.when(filter, more));
+    let init = loops.list(None);
+    let step = loops.when(filter, more);
     loops.gather(init, step)
 }
 
@@ -235,7 +240,8 @@ fn filter(used: Use) -> Expanded {
     let mut loops = Loop::new(used, 1, "argument is not an identifier")?;
     let predicate = loops.arg();
     let more = loops.call(operator::ADD, vec![loops.accumulator(), loops.list(Some(item))]);
-    let (init, step) = (loops.list(None), loops.when(Some(predicate), more));
+    let init = loops.list(None);
+    let step = loops.when(Some(predicate), more);
     Ok(loops.gather(init, step))
 }
 
@@ -310,7 +316,8 @@ fn optional_map(used: Use, name: &str) -> Expanded {
 
 fn sort_by(used: Use) -> Expanded {
     const INPUT: &str = "@__sortBy_input__";
-    let (at, target) = (used.at, used.target);
+    let at = used.at;
+    let target = used.target;
     if matches!(target.kind, Kind::Literal(_) | Kind::Map(_) | Kind::Object { .. }) {
         let text = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
         return Err(Misuse::new(&target, text));

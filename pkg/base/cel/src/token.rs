@@ -40,7 +40,8 @@ impl Set {
     pub const NONE: Self = Self(0);
 
     pub const fn of(kinds: &[Kind]) -> Self {
-        let (mut bits, mut i) = (0, 0);
+        let mut bits = 0;
+        let mut i = 0;
         while i < kinds.len() {
             bits |= 1 << kinds[i] as u8;
             i += 1;

@@ -71,7 +71,8 @@ pub fn authority(path: &Path) -> Result<String, Error> {
     let name = context.map(|context| context.cluster).unwrap_or_default();
     let cluster = kubeconfig.clusters.into_iter().find(|named| named.name == name).and_then(|named| named.cluster);
     let cluster = cluster.ok_or(Error::NoAuthority)?;
-    let (inline, file) = (cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());
+    let inline = cluster.certificate_authority_data.as_deref();
+    let file = cluster.certificate_authority.as_deref();
     let pem = inline_or_file("certificate-authority", inline, file)?.ok_or(Error::NoAuthority)?;
     String::from_utf8(pem).map_err(|_| Error::NoAuthority)
 }

@@ -92,7 +92,8 @@ impl Informers {
         let stop = self.shutdown.child();
         let core = Arc::new(make(id.1.path.clone()));
         let shared = Arc::new(Shared { core: core.clone(), running: Running(stop.clone()) });
-        let (client, source) = (self.client.clone(), id.1.clone());
+        let client = self.client.clone();
+        let source = id.1.clone();
         let keys = || if source.path.ends_with("/secrets") { self.keys.clone() } else { pki::SecretKeys::default() };
         let copy = self.folder.as_ref().map(|folder| SavedCopy::new(folder, &source, keys()));
         let mut receiver = feeder(core.clone());

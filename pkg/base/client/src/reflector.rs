@@ -360,7 +360,8 @@ mod tests {
             (format!(r#"{{"type":"NEW","object":{object}}}"#), "", "1"),
             (r#"{"type":"ADDED","object":{"metadata":{"name":"a"}}}"#.to_owned(), "+\"a\"", "1"),
         ] {
-            let (sink, mut revision) = (Told::default(), "1".to_owned());
+            let sink = Told::default();
+            let mut revision = "1".to_owned();
             apply(line.as_bytes(), &mut revision, &mut *receiver(sink.clone())).unwrap();
             assert_eq!((sink.0.lock().as_str(), revision.as_str()), (told, at), "{line}");
         }

@@ -29,7 +29,8 @@ where
 {
     let reporting = tower::service_fn(move |request: Request<Body>| {
         let write = (!request.method().is_safe()).then(|| (request.method().clone(), request.uri().clone()));
-        let (method, begun) = (request.method().clone(), std::time::Instant::now());
+        let method = request.method().clone();
+        let begun = std::time::Instant::now();
         let response = service.clone().oneshot(request);
         async move {
             let response = response.await.map_err(Into::<BoxError>::into);

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_logged_once_in_a_while() {
-        let (mut logged, now) = (Logged::default(), Instant::now());
+        let mut logged = Logged::default();
+        let now = Instant::now();
         assert!(logged.admit("refused", now));
         assert!(!logged.admit("refused", now + QUIET / 2));
         assert!(logged.admit("timed out", now + QUIET / 2));

@@ -97,7 +97,8 @@ impl SavedCopy {
     pub async fn keep_written(self: Arc<Self>, stop: Shutdown) {
         loop {
             stop.race(self.changed.notified()).await;
-            let (is_last, copy) = (stop.is_triggered(), self.clone());
+            let is_last = stop.is_triggered();
+            let copy = self.clone();
             if spawn_blocking(move || copy.write()).await.is_err() || is_last {
                 return;
             }

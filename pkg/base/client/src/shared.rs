@@ -55,7 +55,9 @@ mod tests {
     fn equal_values_are_stored_once() {
         let shared = Shared::<[String]>::default();
         let get = |text: &str| shared.get(vec![text.to_owned()], |value, hasher| value.hash(hasher));
-        let (first, second, other) = (get("a"), get("a"), get("b"));
+        let first = get("a");
+        let second = get("a");
+        let other = get("b");
         assert!(Arc::ptr_eq(&first, &second));
         assert_eq!((&*first, &*other), (&["a".to_owned()][..], &["b".to_owned()][..]));
         // Different values with the same hash stay apart.

@@ -81,7 +81,8 @@ pub(crate) struct Core {
 
 impl Core {
     pub(crate) fn new(resource: String, typed: fn(&AnyChange) -> Box<dyn Any>) -> Self {
-        let (handlers, arrival) = (Mutex::default(), Notify::new());
+        let handlers = Mutex::default();
+        let arrival = Notify::new();
         Self {
             resource,
             typed,

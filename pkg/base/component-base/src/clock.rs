@@ -185,7 +185,9 @@ mod tests {
         let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
         // The clock shows 1000 and is set 10 s later.
         for (set_to, expected) in [(1010, 100), (5000, 10), (1090, 20), (500, 610)] {
-            let (begun, jumps, start) = (tokio::time::Instant::now(), watch::Sender::new(()), Mutex::new(at(1000)));
+            let begun = tokio::time::Instant::now();
+            let jumps = watch::Sender::new(());
+            let start = Mutex::new(at(1000));
             let sleeping = sleep_until_on(at(1100), || *start.lock() + begun.elapsed(), jumps.subscribe());
             let setting = async {
                 tokio::time::sleep(Duration::from_secs(10)).await;

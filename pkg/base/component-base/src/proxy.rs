@@ -35,7 +35,8 @@ impl Proxies {
         };
         let direct: Vec<String> =
             get("NO_PROXY").into_iter().chain([LOOPBACK.to_owned()]).chain(cluster.to_vec()).collect();
-        let (http, https) = (get("HTTP_PROXY").unwrap_or_default(), get("HTTPS_PROXY").unwrap_or_default());
+        let http = get("HTTP_PROXY").unwrap_or_default();
+        let https = get("HTTPS_PROXY").unwrap_or_default();
         Self { http, https, direct: direct.join(",") }
     }
 

@@ -168,9 +168,11 @@ mod tests {
     async fn a_panicking_loop_is_started_again() {
         let shutdown = Shutdown::new();
         let runs = Arc::new(AtomicU32::new(0));
-        let (counted, stop) = (runs.clone(), shutdown.clone());
+        let counted = runs.clone();
+        let stop = shutdown.clone();
         let handle = supervise("flaky", &shutdown, move || {
-            let (counted, stop) = (counted.clone(), stop.clone());
+            let counted = counted.clone();
+            let stop = stop.clone();
             async move {
                 if counted.fetch_add(1, Ordering::SeqCst) < 2 {
                     panic!("planted");
@@ -186,10 +188,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_loop_that_sees_to_its_end_has_a_bounded_time_for_it() {
         for (needs, to_end, ends) in [(2, true, true), (60, true, false), (2, false, false)] {
-            let (shutdown, ended) = (Shutdown::new(), Arc::new(AtomicU32::new(0)));
-            let (counted, stop) = (ended.clone(), shutdown.clone());
+            let shutdown = Shutdown::new();
+            let ended = Arc::new(AtomicU32::new(0));
+            let counted = ended.clone();
+            let stop = shutdown.clone();
             let start = move || {
-                let (counted, stop) = (counted.clone(), stop.clone());
+                let counted = counted.clone();
+                let stop = stop.clone();
                 async move {
                     stop.triggered().await;
                     tokio::time::sleep(Duration::from_secs(needs)).await;

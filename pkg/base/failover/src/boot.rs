@@ -33,7 +33,8 @@ mod tests {
             needs_server(&pod, |claim| (claim == "local").then_some(&pinned))
         };
         let claim = |name| json!({"persistentVolumeClaim": {"claimName": name}});
-        let (nfs, folder) = (json!({"nfs": {"server": "nas"}}), json!({"hostPath": {"path": "/a"}}));
+        let nfs = json!({"nfs": {"server": "nas"}});
+        let folder = json!({"hostPath": {"path": "/a"}});
         let plain = json!({"ownerReferences": [{"kind": "ReplicaSet"}]});
         assert!(!waits(&plain, json!([folder, {"emptyDir": {}}])));
         assert!(waits(&plain, json!([nfs])));

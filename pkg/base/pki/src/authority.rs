@@ -326,7 +326,8 @@ mod tests {
 
     #[test]
     fn a_workload_certificate_has_its_uris_and_lifetime() {
-        let (ca, key) = (Authority::generate("ca").unwrap(), KeyPair::generate().unwrap());
+        let ca = Authority::generate("ca").unwrap();
+        let key = KeyPair::generate().unwrap();
         let sans = Sans { hostnames: vec!["web.default.svc".into()], ips: Vec::new() };
         let uris = ["spiffe://cluster.local/web"];
         let leaf = ca.issue_workload(key.spki(), &sans, &uris, Duration::from_secs(3600)).unwrap();

@@ -86,7 +86,9 @@ pub fn parse_csr(pem: &[u8]) -> Result<CsrSubject, CsrError> {
     csr.verify_signature().map_err(|e| parse(&e))?;
     let info = &csr.certification_request_info;
     let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().unwrap_or("").to_owned();
-    let (mut sans, mut emails, mut uris) = (Sans::default(), 0, 0);
+    let mut sans = Sans::default();
+    let mut emails = 0;
+    let mut uris = 0;
     for extension in csr.requested_extensions().into_iter().flatten() {
         if let ParsedExtension::SubjectAlternativeName(names) = extension {
             for name in &names.general_names {
@@ -147,7 +149,8 @@ impl CsrSubject {
             return check_client_usages(usages);
         }
         let serving = signer == SignerName::KubeletServing;
-        let (hosts, ips) = (!self.sans.hostnames.is_empty(), !self.sans.ips.is_empty());
+        let hosts = !self.sans.hostnames.is_empty();
+        let ips = !self.sans.ips.is_empty();
         match () {
             () if self.organizations != ["system:nodes"] => refuse("subject organization is not system:nodes"),
             () if serving && !hosts && !ips => refuse("DNS or IP subjectAltName is required"),

@@ -70,7 +70,8 @@ pub(crate) struct Wanted<'a> {
 }
 
 fn load_or_create_ca(dir: &Path, file: &str, common_name: &str) -> Result<Authority, Error> {
-    let (cert_path, key_path) = (dir.join(format!("{file}.crt")), dir.join(format!("{file}.key")));
+    let cert_path = dir.join(format!("{file}.crt"));
+    let key_path = dir.join(format!("{file}.key"));
     let cert = read_private(&cert_path)?;
     let key = load_or_create_key(&key_path, cert.is_some().then_some(&cert_path), REMEDY_CA)?;
     let Some(cert) = cert else {
@@ -116,7 +117,8 @@ fn load_or_create_key(path: &Path, cert: Option<&PathBuf>, remedy: &'static str)
 /// no harm.
 pub(crate) fn kept_leaf(dir: &Path, ca: &Authority, wanted: &Wanted<'_>) -> Result<Leaf, Error> {
     let Wanted { file, usage, common_name, orgs, unit, sans } = *wanted;
-    let (cert_path, key_path) = (dir.join(format!("{file}.crt")), dir.join(format!("{file}.key")));
+    let cert_path = dir.join(format!("{file}.crt"));
+    let key_path = dir.join(format!("{file}.key"));
     let existing = read_private(&cert_path)?;
     let key = load_or_create_key(&key_path, existing.is_some().then_some(&cert_path), REMEDY_LEAF)?;
     if let Some(pem) = existing {

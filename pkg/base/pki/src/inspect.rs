@@ -59,7 +59,8 @@ pub fn certificate_facts(der: &[u8]) -> Option<CertificateFacts> {
     }
     let constraints = cert.basic_constraints().ok()?;
     let names = cert.subject_alternative_name().ok()?;
-    let (mut dns_names, mut uris) = (Vec::new(), Vec::new());
+    let mut dns_names = Vec::new();
+    let mut uris = Vec::new();
     for name in names.iter().flat_map(|names| &names.value.general_names) {
         match name {
             GeneralName::DNSName(name) => dns_names.push((*name).to_owned()),

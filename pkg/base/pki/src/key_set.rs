@@ -73,8 +73,8 @@ impl KeySet {
     /// The keys for Secrets among the shared files of a cluster. `key_file` is the administrator's file, if the cluster had one.
     pub fn secret_keys_in(files: &[(String, String)], key_file: Option<&Path>) -> Result<SecretKeys, Error> {
         let own = key_file.map(SecretKey::read_file).transpose()?.unwrap_or_default();
-        let ((active, others), keys) =
-            (Self(files.iter().cloned().collect()).secret_keys(&own)?, SecretKeys::default());
+        let (active, others) = Self(files.iter().cloned().collect()).secret_keys(&own)?;
+        let keys = SecretKeys::default();
         keys.set(active, others);
         Ok(keys)
     }
@@ -240,7 +240,8 @@ impl KeySet {
 
     pub fn switch_authorities(&mut self) -> Result<(), Error> {
         for (ca, name) in Ca::ALL.map(|ca| (ca, ca.name())) {
-            let (old, new) = (self.authority(ca)?, self.authority_in(&format!("next-{name}"))?);
+            let old = self.authority(ca)?;
+            let new = self.authority_in(&format!("next-{name}"))?;
             let chain: Vec<_> = [old.cross_sign(&new)?].into_iter().chain(self.chain(ca)).take(CHAIN_MAX).collect();
             self.put(format!("{name}-chain.crt"), certificates_pem(&chain));
             self.put(format!("previous-{name}.crt"), old.cert_pem());
@@ -263,8 +264,8 @@ impl KeySet {
     }
 
     pub fn switch_service_key(&mut self) -> Result<(), Error> {
-        let (next, previous) =
-            (self.take(NEXT_SERVICE), [self.text(SERVICE), "\n", self.text(PREVIOUS_SERVICE)].concat());
+        let next = self.take(NEXT_SERVICE);
+        let previous = [self.text(SERVICE), "\n", self.text(PREVIOUS_SERVICE)].concat();
         self.put(SERVICE, next);
         self.put(PREVIOUS_SERVICE, previous);
         Ok(())

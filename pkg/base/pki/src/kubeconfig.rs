@@ -25,7 +25,8 @@ pub struct Kubeconfig<'a> {
 impl std::fmt::Display for Kubeconfig<'_> {
     /// Writes YAML with all strings quoted.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (cluster, user) = (quoted(self.cluster), quoted(self.user));
+        let cluster = quoted(self.cluster);
+        let user = quoted(self.user);
         let credentials = match &self.auth {
             UserAuth::Certificate(leaf) => format!(
                 "    client-certificate-data: {}\n    client-key-data: {}\n",

@@ -179,7 +179,8 @@ impl ServerCertificates {
 
 /// Calls `renew` once a day and whenever the machine's clock is set, until shutdown.
 pub fn keep_renewed<E: std::fmt::Display>(shutdown: &Shutdown, renew: impl Fn() -> Result<(), E> + Send + 'static) {
-    let (stop, mut jumps) = (shutdown.clone(), clock::jumps());
+    let stop = shutdown.clone();
+    let mut jumps = clock::jumps();
     shutdown.spawn(async move {
         // The clock may have been set since the start loaded the certificates.
         let mut pause = Duration::ZERO;

@@ -37,7 +37,8 @@ impl Trusted {
     fn new(certs: Vec<CertificateDer<'static>>, admin_epoch: &str, version: u64) -> Result<Arc<Self>, Error> {
         let mut store = RootCertStore::empty();
         certs.iter().try_for_each(|cert| store.add(cert.clone()))?;
-        let (store, provider) = (Arc::new(store), Arc::new(ring::default_provider()));
+        let store = Arc::new(store);
+        let provider = Arc::new(ring::default_provider());
         let failed = |error: rustls::client::VerifierBuilderError| Error::Certificate(error.to_string());
         let clients =
             WebPkiClientVerifier::builder_with_provider(store.clone(), provider.clone()).build().map_err(failed)?;

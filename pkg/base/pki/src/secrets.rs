@@ -124,7 +124,8 @@ impl SecretKeys {
     }
 
     pub fn decrypt(&self, name: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, Error> {
-        let (known, id) = (self.0.load(), Self::id_of(encrypted));
+        let known = self.0.load();
+        let id = Self::id_of(encrypted);
         let key = known.all.iter().find(|key| key.id == id).ok_or_else(|| Error::SecretKeyMissing(id.to_owned()))?;
         let damaged = || Error::Key("the encrypted text is damaged");
         let (nonce, text) = encrypted[ID_LEN..].split_first_chunk().ok_or_else(damaged)?;
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn a_file_may_come_from_any_editor_and_errors_quote_nothing() {
-        let (file, key) = (tempfile::NamedTempFile::new().unwrap(), SecretKey::generate().unwrap());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let key = SecretKey::generate().unwrap();
         std::fs::write(&file, format!("\u{feff}# keys\r\n\r\n{}\r\n", key.to_base64())).unwrap();
         assert_eq!(SecretKey::read_file(file.path()).unwrap()[0].id(), key.id());
         std::fs::write(&file, "\nhunter2\n").unwrap();

@@ -71,7 +71,8 @@ impl Loaded {
 
     /// Loads a certificate, or issues one. In a new epoch it gets a new key.
     fn leaf(&self, dir: &Path, ca: Ca, wanted: &Wanted<'_>) -> Result<Leaf, Error> {
-        let (epoch, path) = (self.keys.leaf_epoch(), |end: &str| dir.join(format!("{}.{end}", wanted.file)));
+        let epoch = self.keys.leaf_epoch();
+        let path = |end: &str| dir.join(format!("{}.{end}", wanted.file));
         if read_private(&path("epoch"))?.unwrap_or_default() != epoch.as_bytes() {
             // In this order, a crash leaves no certificate without its key.
             ["crt", "key"].into_iter().try_for_each(|end| remove(&path(end)))?;
@@ -257,7 +258,8 @@ impl Pki {
 
     /// The certificate for the administrator's kubeconfig.
     pub fn admin_leaf(&self) -> Result<Leaf, Error> {
-        let (keys, sans) = (self.keys(), &Sans::default());
+        let keys = self.keys();
+        let sans = &Sans::default();
         let wanted = Wanted {
             file: "client-admin",
             usage: Usage::Client,
@@ -352,7 +354,8 @@ mod tests {
     #[test]
     fn another_server_has_the_same_authorities() {
         let root = tempfile::tempdir().unwrap();
-        let (first, second) = (root.path().join("a"), root.path().join("b"));
+        let first = root.path().join("a");
+        let second = root.path().join("b");
         let one = Pki::load_or_create(&first, &options("a")).unwrap();
         let mut files = one.shared_files();
         Pki::write_shared(&second, &files).unwrap();

@@ -82,7 +82,8 @@ pub fn random_bootstrap() -> Result<(String, String), Error> {
 /// Random lower-case letters and digits, evenly distributed.
 fn random_text(length: usize) -> Result<String, Error> {
     const LETTERS: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
-    let (random, mut text) = (SystemRandom::new(), String::with_capacity(length));
+    let random = SystemRandom::new();
+    let mut text = String::with_capacity(length);
     let mut bytes = [0u8; 32];
     while text.len() < length {
         random.fill(&mut bytes)?;

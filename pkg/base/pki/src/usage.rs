@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn certificates_of_a_wrong_clock_are_valid_after_its_correction() {
-        let (hour, year) = (Duration::from_secs(3600), Duration::from_secs(365 * 86400));
+        let hour = Duration::from_secs(3600);
+        let year = Duration::from_secs(365 * 86400);
         let right = FIRST_RELEASE + hour * 1000;
         for clock in [Duration::ZERO, hour, right - 20 * year, right, right + 12 * hour] {
             let times = Times::of_own(clock, year);

@@ -49,7 +49,8 @@ impl ClientVerifier {
     /// without one.
     pub async fn until_refused(&self, chain: &[CertificateDer<'_>]) {
         let Some(leaf) = chain.first() else { return std::future::pending().await };
-        let (mut changes, mut jumps) = (self.0.changes(), clock::jumps());
+        let mut changes = self.0.changes();
+        let mut jumps = clock::jumps();
         // The last second is still valid.
         let end = not_after(leaf).ok().map(|end| end + Duration::from_secs(1));
         loop {

@@ -154,7 +154,8 @@ impl fmt::Display for ClusterStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:<24} {:<24} {:<10} {:<28} {:>6}  STATE", "NAME", "ADDRESS", "ROLE", "VERSION", "LAG")?;
         for ServerStatus { name, address, role, version, lag, state, .. } in &self.servers {
-            let (version, lag) = (version.as_deref().unwrap_or("-"), lag.map_or("-".to_owned(), |lag| lag.to_string()));
+            let version = version.as_deref().unwrap_or("-");
+            let lag = lag.map_or("-".to_owned(), |lag| lag.to_string());
             writeln!(f, "{name:<24} {address:<24} {role:<10} {version:<28} {lag:>6}  {state}")?;
         }
         let spare: Vec<_> = self.servers.iter().filter(|server| server.may_stop).map(|server| &*server.name).collect();

@@ -61,7 +61,8 @@ pub fn save(folder: &Path, name: &str, contents: &Contents, saving: &Saving) -> 
     while folder.join(named(at)).exists() {
         at += 1;
     }
-    let (name, path) = (named(at), folder.join(named(at)));
+    let name = named(at);
+    let path = folder.join(named(at));
     let partial = folder.join(format!(".{name}{PARTIAL}"));
     let result = write_checked(&partial, contents, saving).and_then(|(header, size)| {
         durable::rename(&partial, &path).map_err(Error::io(&path))?;

@@ -237,7 +237,8 @@ impl Source {
     /// The whole cluster at this moment. The state is shared with the running store, not copied.
     fn contents(&self) -> Result<Contents, Error> {
         // The time comes last, so that the state has no later change.
-        let (state, files) = (self.storage.state(), self.files()?);
+        let state = self.storage.state();
+        let files = self.files()?;
         let Lineage { earlier, start, .. } = Lineage::of(&self.storage);
         let header = Header {
             version: component_base::version::KUBERNETES.to_owned(),

@@ -81,8 +81,8 @@ impl Lineage {
     /// The state with this lineage in it.
     pub(crate) fn added_to(&self, state: mvcc::Snapshot) -> mvcc::Snapshot {
         // Only a store makes records.
-        let (store, NewObject { body, stamp_at, attributes }) =
-            (mvcc::Store::new(mvcc::Limits::default()), self.object());
+        let store = mvcc::Store::new(mvcc::Limits::default());
+        let NewObject { body, stamp_at, attributes } = self.object();
         let put = Operation::Put { key: KEY.into(), body, stamp_at, attributes: attributes.encode() };
         store.apply(&Transaction { preconditions: Vec::new(), operations: vec![put] }, Instant::now());
         let revision = state.revision().get();

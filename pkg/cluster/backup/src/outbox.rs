@@ -31,7 +31,8 @@ pub(crate) fn remove(folder: &Path, name: &str) -> Result<(), Error> {
 
 /// The marked snapshots, oldest first. Removes the marks of those that were deleted.
 pub(crate) fn list(folder: &Path) -> Result<Vec<Listed>, Error> {
-    let (names, mut all) = (folder::names(folder)?, folder::list(folder)?);
+    let names = folder::names(folder)?;
+    let mut all = folder::list(folder)?;
     let marked: Vec<&str> = names.iter().filter_map(|name| name.strip_prefix('.')?.strip_suffix(SUFFIX)).collect();
     all.retain(|one| marked.contains(&&*one.name));
     for name in marked.into_iter().filter(|name| all.iter().all(|one| one.name != *name)) {

@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn only_the_newest_old_folder_is_kept() {
         let root = tempfile::tempdir().unwrap();
-        let (new, current) = (root.path().join("server.new"), root.path().join("server"));
+        let new = root.path().join("server.new");
+        let current = root.path().join("server");
         let put = |text: &str| {
             fs::create_dir(&new).unwrap();
             fs::write(new.join("file"), text).unwrap();

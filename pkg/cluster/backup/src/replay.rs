@@ -133,7 +133,8 @@ mod tests {
     /// Step n ends at second 10 n: it writes the key `n` and deletes the key before. Also returns all states.
     fn history() -> (Vec<Step>, Vec<Snapshot>) {
         let store = Store::new(Limits::default());
-        let (mut steps, mut states) = (Vec::new(), vec![store.snapshot()]);
+        let mut steps = Vec::new();
+        let mut states = vec![store.snapshot()];
         for n in 1..=4_i64 {
             let put =
                 Operation::Put { key: format!("/{n}").into(), body: "x".into(), stamp_at: 0, attributes: "".into() };
@@ -145,8 +146,11 @@ mod tests {
                 EventKind::Deleted => Change::Delete(event.record.key_bytes()),
                 _ => Change::Put(event.record.clone()),
             });
-            let (state, ended) = (store.snapshot(), n * 10_000);
-            let (to, digest, files) = (state.revision().get(), state.digest().to_string(), None);
+            let state = store.snapshot();
+            let ended = n * 10_000;
+            let to = state.revision().get();
+            let digest = state.digest().to_string();
+            let files = None;
             steps.push(Step { from, to, begun: ended - 200, ended, digest, files, changes: changes.collect() });
             states.push(state);
         }
@@ -182,7 +186,8 @@ mod tests {
     fn a_moment_that_the_archive_lacks_is_refused() {
         let (mut steps, states) = history();
         let missing = |segments: &[&[Step]], second| replay(&states[0], segments, second).err();
-        let (with_gap, gap) = ([&steps[..1], &steps[2..]], Missing::Gap { from: time(10_000), to: time(30_000) });
+        let with_gap = [&steps[..1], &steps[2..]];
+        let gap = Missing::Gap { from: time(10_000), to: time(30_000) };
         assert_eq!(missing(&with_gap, None), Some(gap));
         assert!(matches!(missing(&with_gap, Some(25)), Some(Missing::Gap { .. })));
         assert_eq!((missing(&with_gap, Some(5)), missing(&with_gap, Some(10))), (None, None));

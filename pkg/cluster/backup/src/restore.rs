@@ -130,7 +130,8 @@ fn begin_anew(
 ) -> Result<Restored, Error> {
     let start = Start { revision: state.revision().get(), time: now, replaces };
     let state = state.moved_on(revision::after(start.revision, now), &stale(state));
-    let (revision, objects) = (state.revision().get(), lineage::count_objects(&state));
+    let revision = state.revision().get();
+    let objects = lineage::count_objects(&state);
     let lineage = Lineage { cluster: offline::new_cluster_id(), earlier, start: Some(start) };
     let state = lineage.added_to(state);
     let owner = offline::create_as(db, &state, lineage.cluster, lineage.earlier)?;

@@ -39,7 +39,8 @@ const BINDING: [&str; 2] = [
 
 /// Whether a controller creates the object again, or it is of no use later.
 pub fn is_generated(object: &Value) -> bool {
-    let (kind, metadata) = (object["kind"].as_str().unwrap_or_default(), &object["metadata"]);
+    let kind = object["kind"].as_str().unwrap_or_default();
+    let metadata = &object["metadata"];
     let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
     match kind {
         "PersistentVolumeClaim" => false,
@@ -84,7 +85,8 @@ pub fn cleaned(mut object: Value, all: &[Value], notes: &mut Vec<String>) -> Val
 }
 
 fn of_claim(claim: &Value, all: &[Value], notes: &mut Vec<String>) -> &'static [&'static str] {
-    let (name, volume) = (&claim["metadata"]["name"], &claim["spec"]["volumeName"]);
+    let name = &claim["metadata"]["name"];
+    let volume = &claim["spec"]["volumeName"];
     let found = all.iter().find(|one| one["kind"] == "PersistentVolume" && one["metadata"]["name"] == *volume);
     if found.is_some_and(|found| found["spec"]["persistentVolumeReclaimPolicy"] == "Retain") {
         notes.push(format!(

@@ -42,7 +42,8 @@ pub struct Export {
 
 /// Exports one namespace, or the whole cluster.
 pub fn export(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&str>) -> Result<Export, Error> {
-    let (encryption, mut objects) = (Encryption { prefix: "", keys }, Vec::new());
+    let encryption = Encryption { prefix: "", keys };
+    let mut objects = Vec::new();
     for record in state.range(b"/", None) {
         let stored = encryption.open(record);
         let is_near =
@@ -126,7 +127,8 @@ mod tests {
             object("Service", "web", service),
         ]);
         let bare = |kind, name| object(kind, name, json!({"spec": {}}));
-        let (namespace, quota) = (object("Namespace", "shop", json!({})), object("ResourceQuota", "quota", json!({})));
+        let namespace = object("Namespace", "shop", json!({}));
+        let quota = object("ResourceQuota", "quota", json!({}));
         assert_eq!(objects, [namespace, bare("Service", "web"), bare("Pod", "bare"), quota]);
         assert!(matches!(render(Vec::new(), Some("shop")), Err(Error::NoNamespace(_))));
     }

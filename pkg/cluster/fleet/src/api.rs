@@ -34,16 +34,19 @@ struct Tunnelled {
 
 impl Tunnelled {
     async fn open(server: &Machine, program: Program) -> Result<Self, Error> {
-        let (login, places) = (&server.login, Places::of(server, program).await?);
+        let login = &server.login;
+        let places = Places::of(server, program).await?;
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(|error| login.error(error))?;
         let here = listener.local_addr().map_err(|error| login.error(error))?.to_string();
         let kubeconfig = readdressed(&login.call("cat", &[&places.kubeconfig]).await?, &here);
         let (kubeconfig, there) = kubeconfig.ok_or_else(|| login.error("its kubeconfig names no server"))?;
-        let (mut accepting, own) = (JoinSet::new(), login.clone());
+        let mut accepting = JoinSet::new();
+        let own = login.clone();
         accepting.spawn(async move {
             let mut tunnels = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (login, there) = (own.clone(), there.clone());
+                let login = own.clone();
+                let there = there.clone();
                 tunnels.spawn(async move { login.forward(stream, &there).await });
             }
         });
@@ -92,7 +95,8 @@ impl<'a> Api<'a> {
 
     /// Finds a ready server, and returns its view.
     pub async fn status(&self) -> Result<ClusterStatus, Error> {
-        let (mut tunnels, mut last) = (self.tunnels.lock().await, Error::NoServer);
+        let mut tunnels = self.tunnels.lock().await;
+        let mut last = Error::NoServer;
         for (at, server) in self.servers.iter().enumerate() {
             let opened = match tunnels.remove(&at) {
                 Some(tunnel) => Ok(tunnel),

@@ -205,7 +205,8 @@ impl<'a> Run<'a> {
     /// Installs or restarts one machine, and waits until it works.
     async fn change(&self, step: &Step<'_>) -> Result<(), Error> {
         let Step { machine, facts, action, installs, .. } = step;
-        let (begun, login) = (std::time::Instant::now(), &machine.login);
+        let begun = std::time::Instant::now();
+        let login = &machine.login;
         let joins = matches!(action, Action::Join | Action::Rejoin);
         let mut first = Map::new();
         if joins || self.may_be_locked_out(step).await? {

@@ -209,7 +209,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_failure_is_not_repeated_at_once() {
-        let (connection, attempts) = (Connection::default(), Cell::new(0));
+        let connection = Connection::default();
+        let attempts = Cell::new(0);
         let refused = |socket: &Path| {
             attempts.set(attempts.get() + 1);
             master("echo refused >&2", socket)

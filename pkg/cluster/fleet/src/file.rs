@@ -176,7 +176,8 @@ impl Reader<'_> {
             self.refuse(at, "role must be server or agent");
         }
         let own = self.settings(&format!("{at}.settings"), &value["settings"]);
-        let (role, role_reads) = (machine.role(), self.program.role_reads);
+        let role = machine.role();
+        let role_reads = self.program.role_reads;
         let unused = own.iter().filter(|(key, value)| !value.is_null() && !role_reads(role, key));
         machine.unused_keys = unused.map(|(key, _)| key.clone()).collect();
         machine.settings.extend(own);
@@ -206,7 +207,8 @@ impl Reader<'_> {
 
     fn login(&mut self, at: &str, value: &Value, shared: Login) -> Login {
         self.only(at, value, &["user", "port", "config"]);
-        let (user, port) = (self.text(at, &value["user"]), self.text(at, &value["port"]).map(|port| port.parse()));
+        let user = self.text(at, &value["user"]);
+        let port = self.text(at, &value["port"]).map(|port| port.parse());
         if user.as_ref().is_some_and(|user| !is_word(user, "-._@")) {
             self.refuse(at, "user is no name of a user");
         }

@@ -98,7 +98,8 @@ impl Fleet<'_> {
         let all =
             join_all(self.file.machines.iter().map(|machine| self.in_time(machine, Facts::of(machine, self.program))))
                 .await;
-        let (mut found, mut problems) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut problems = Vec::new();
         for (machine, outcome) in self.file.machines.iter().zip(all) {
             match outcome {
                 Ok(facts) => found.push((machine, facts)),

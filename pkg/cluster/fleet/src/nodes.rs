@@ -73,15 +73,15 @@ impl Api<'_> {
 
     /// Returns whether the node's labels or taints differ from the file's, and sets them if it `writes`.
     pub async fn mark(&self, name: &str, machine: &Machine, writes: bool) -> Result<bool, Error> {
-        let (path, records_path) = (format!("{NODES}/{name}"), format!("{RECORDS}/{RECORDS_NAME}"));
-        let (node, mut records) = (self.get(&path).await?, self.get(&records_path).await?);
+        let path = format!("{NODES}/{name}");
+        let records_path = format!("{RECORDS}/{RECORDS_NAME}");
+        let node = self.get(&path).await?;
+        let mut records = self.get(&records_path).await?;
         let before: Record =
             records["data"][name].as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         let taints = machine.taints.iter().map(|(_, taint)| taint.clone()).collect();
-        let (record, wanted) = (
-            Record { labels: machine.labels.keys().cloned().collect(), taints },
-            marked(node.clone(), machine, &before),
-        );
+        let record = Record { labels: machine.labels.keys().cloned().collect(), taints };
+        let wanted = marked(node.clone(), machine, &before);
         if writes && wanted != node {
             self.send("PUT", &path, &wanted, &[]).await.map(drop)?;
         }
@@ -102,8 +102,8 @@ impl Api<'_> {
             node["spec"]["unschedulable"] = json!(true);
             self.send("PUT", &path, &node, &[]).await.map(drop)?;
         }
-        let (pods, mut left) =
-            (self.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}")).await?, Vec::new());
+        let pods = self.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}")).await?;
+        let mut left = Vec::new();
         for metadata in items(&pods["items"]).map(|pod| &pod["metadata"]) {
             // The owner of a static pod is its Node.
             let stays = items(&metadata["ownerReferences"])

@@ -56,7 +56,8 @@ impl Step<'_> {
 
     /// The keys whose values change. The values may be secret.
     fn changed_keys(&self) -> Vec<String> {
-        let (old, new) = (&self.facts.settings, &self.machine.settings_text());
+        let old = &self.facts.settings;
+        let new = &self.machine.settings_text();
         let only_in = |one: &'_ str, other: &str| -> Vec<String> {
             let lines = one.lines().filter(|line| !other.lines().any(|same| same == *line));
             lines.filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect()
@@ -170,7 +171,8 @@ pub(crate) fn steps<'a>(found: Vec<(&'a Machine, Facts)>, digest: &str) -> Resul
     for (at, step) in steps.iter().enumerate() {
         let mut own = step.problems(digest);
         if let Some(twin) = steps[..at].iter().find(|other| other.facts.name == step.facts.name) {
-            let (name, twin) = (&step.facts.name, twin.machine.address());
+            let name = &step.facts.name;
+            let twin = twin.machine.address();
             own.push(format!("it has the name {name:?}, like {twin}; set node-name, unless both are the same machine"));
         }
         let apart = (step.facts.clock - steps[0].facts.clock).abs();
@@ -263,11 +265,14 @@ mod tests {
 
     #[test]
     fn only_differences_cause_steps() {
-        let (server, agent, none) = (|| running("server"), || running("agent"), Facts::default);
+        let server = || running("server");
+        let agent = || running("agent");
+        let none = Facts::default;
         assert_eq!(plan([none(), none()], None), ["install as the first server", "install and join as agent"]);
         assert_eq!(plan([server(), agent()], None), ["up to date", "up to date"]);
         assert_eq!(plan([server(), agent()], Some("secret")), ["change vip, restart", "change vip, restart"]);
-        let (old, stopped) = (Facts { running: Some("old".into()), ..server() }, Facts { running: None, ..agent() });
+        let old = Facts { running: Some("old".into()), ..server() };
+        let stopped = Facts { running: None, ..agent() };
         assert_eq!(plan([old, stopped], None), ["restart", "start"]);
         let restored = Facts { store: store(2, &[1]), ..none() };
         assert_eq!(plan([restored, agent()], None), ["install the archive, start", "up to date"]);
@@ -282,7 +287,8 @@ mod tests {
             let problems = plan(facts, vip);
             assert!(problems.len() == 1 && problems[0].contains(part), "{problems:?}");
         };
-        let (server, agent) = (|| running("server"), || running("agent"));
+        let server = || running("server");
+        let agent = || running("agent");
         refused([Facts::default(), agent()], None, "no server of the file has its cluster");
         refused([server(), server()], None, "it is installed as server");
         refused([Facts { flags: vec!["vip".into()], ..server() }, agent()], Some("x"), "the flag --vip");

@@ -45,7 +45,8 @@ impl Admission {
 
     async fn why_refused(&self, own: &Identity) -> Result<Lockout, Error> {
         let first = |pem: &str| pki::tls::certs_from_pem(pem.as_bytes()).ok()?.into_iter().next();
-        let (current, known) = (first(&self.cluster.current_authority().await?), first(&self.cluster.roots().to_pem()));
+        let current = first(&self.cluster.current_authority().await?);
+        let known = first(&self.cluster.roots().to_pem());
         let signer = self.folder.load().and_then(|(_, info)| first(&info.client_ca));
         let cert = own.certificate().ok_or(Error::IssuedCertificate)?;
         // The node may have learned of the new authorities, but not got their certificate any more.
@@ -94,7 +95,8 @@ impl Admission {
         if is_unchanged {
             return Err(Error::Token(TokenProblem::Unchanged));
         }
-        let (history, response) = (self.folder.history(), cluster.cluster_info::<ClusterInfoResponse>().await?);
+        let history = self.folder.history();
+        let response = cluster.cluster_info::<ClusterInfoResponse>().await?;
         match history.fits(&token) || history.is_related_to(&response.lineage) {
             true => Ok(cluster),
             false => Err(Error::Token(TokenProblem::NotThisMachine)),

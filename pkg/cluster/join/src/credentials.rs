@@ -61,7 +61,8 @@ impl Credentials {
 
     /// `client` acts as this node.
     pub async fn keep_valid(self: Arc<Self>, client: Client) -> Result<(), Infallible> {
-        let (mut jumps, mut rejections) = (clock::jumps(), self.admission.cluster.servers().rejections());
+        let mut jumps = clock::jumps();
+        let mut rejections = self.admission.cluster.servers().rejections();
         let accepted = *self.accepted.borrow();
         let mut held_token = accepted.and_then(|_| (self.admission.read_token)());
         let mut wait = accepted.map_or(Duration::ZERO, |time| self.until_next_check(time));

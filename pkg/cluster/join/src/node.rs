@@ -162,10 +162,11 @@ impl JoinedNode {
             self.credentials.log_joined();
         }
         NodeCertificate::register_metrics();
-        let (credentials, client) = (self.credentials.clone(), servers.client("kubelet"));
+        let credentials = self.credentials.clone();
+        let client = servers.client("kubelet");
         supervise("client certificate", shutdown, move || credentials.clone().keep_valid(client.clone()));
-        let (list, informers) =
-            (cluster.servers().clone(), Informers::new(servers.client("coracle"), shutdown.clone()));
+        let list = cluster.servers().clone();
+        let informers = Informers::new(servers.client("coracle"), shutdown.clone());
         supervise("servers", shutdown, move || client::balanced::follow(list.clone(), informers.clone()));
         Ok(servers)
     }
@@ -188,12 +189,13 @@ impl JoinedNode {
         servers: &Balanced,
         shutdown: &Shutdown,
     ) -> Result<(Identity, ClientVerifier), Error> {
-        let (credentials, client) = (self.credentials.clone(), servers.client("kubelet"));
+        let credentials = self.credentials.clone();
+        let client = servers.client("kubelet");
         let certificate =
             credentials.admission.folder.serving_certificate(&credentials.admission.certificate.node, ips);
         let serving = serving_certificate::keep(certificate.clone(), &credentials, client.clone(), shutdown)?;
-        let (new_keys, stop) =
-            (NewKeys { client, credentials, serving: (certificate, serving.clone()) }, shutdown.clone());
+        let new_keys = NewKeys { client, credentials, serving: (certificate, serving.clone()) };
+        let stop = shutdown.clone();
         supervise("keys of the cluster", shutdown, move || new_keys.clone().follow(stop.clone()));
         Ok((serving, ClientVerifier::new(self.credentials.clients.clone())))
     }

@@ -88,7 +88,8 @@ impl Members {
 
     /// Lists the members by name and whether each can be reached: as the leader says or, without a leader, by connecting.
     pub async fn list(&self) -> Vec<(Member, bool)> {
-        let (mut members, own) = (self.storage.members().await, self.storage.node_id());
+        let mut members = self.storage.members().await;
+        let own = self.storage.node_id();
         // The store orders them by their random ids.
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let has_leader = self.storage.leader().is_some();

@@ -108,7 +108,8 @@ pub async fn check_lineage(
 
 /// Why a server with this data is no member of the cluster.
 fn why_not_a_member(own: &Owner, cluster: &Lineage) -> Option<&'static str> {
-    let (ours, theirs) = (own.cluster?, cluster.cluster?);
+    let ours = own.cluster?;
+    let theirs = cluster.cluster?;
     if cluster.earlier.contains(&ours) {
         return Some("this server's data is from before its cluster was reset or restored");
     }

@@ -133,7 +133,9 @@ impl<R: Fn(&str, &str)> Archiver<R> {
         let mut is_last = false;
         while !is_last {
             stop.race(collector.changed()).await.transpose()?;
-            let (due, mut steps, mut bytes) = (Instant::now() + self.interval, Vec::new(), 0);
+            let due = Instant::now() + self.interval;
+            let mut steps = Vec::new();
+            let mut bytes = 0;
             loop {
                 is_last = stop.is_triggered();
                 if is_last && !collector.is_behind() {

@@ -107,7 +107,8 @@ impl Bucket {
     /// The first bytes of an object, at most `limit`.
     pub(crate) async fn get_start(&self, name: &str, limit: usize) -> Result<Vec<u8>, Error> {
         let reading = async {
-            let (mut pieces, mut start) = (self.store.get(&self.path(name)).await?.into_stream(), Vec::new());
+            let mut pieces = self.store.get(&self.path(name)).await?.into_stream();
+            let mut start = Vec::new();
             while start.len() < limit
                 && let Some(piece) = pieces.try_next().await?
             {
@@ -157,7 +158,8 @@ impl Bucket {
 
     /// Uploads an object and reads it back.
     pub(crate) async fn put_from(&self, name: &str, input: impl AsyncRead + Unpin) -> Result<Checksum, Error> {
-        let (path, mut parts) = (self.path(name), Parts { input, hash: Sha256::new(), size: 0 });
+        let path = self.path(name);
+        let mut parts = Parts { input, hash: Sha256::new(), size: 0 };
         let first = parts.next().await?;
         let etag = if first.len() < PART_BYTES {
             self.limited(name, self.store.put(&path, first.into())).await?.e_tag

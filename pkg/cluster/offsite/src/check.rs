@@ -67,7 +67,8 @@ impl Finding {
 impl Offsite {
     /// Checks the bucket as it is now. The uploader then mends what it can.
     pub async fn check(&self, keeper: &SnapshotKeeper) -> BackupCheck {
-        let (location, checked_at) = (self.bucket.location(""), format!("{:.0}", Timestamp::now()));
+        let location = self.bucket.location("");
+        let checked_at = format!("{:.0}", Timestamp::now());
         let checking = async { self.examine(keeper, &self.bucket.survey().await?, true).await };
         let outcome = tokio::time::timeout(ANSWER_LIMIT, checking).await;
         let outcome =
@@ -89,7 +90,8 @@ impl Offsite {
         survey: &Survey,
         is_thorough: bool,
     ) -> Result<Finding, Error> {
-        let (cluster, revision) = (keeper.storage().cluster_id().unwrap_or(0), keeper.storage().revision().get());
+        let cluster = keeper.storage().cluster_id().unwrap_or(0);
+        let revision = keeper.storage().revision().get();
         let own = survey.snapshots_of(cluster);
         let Some(newest) = own.first() else {
             return Ok(Finding { is_empty: true, needs_base: true, ..Finding::default() });
@@ -109,7 +111,8 @@ impl Offsite {
         // A segment beyond this server's revision is too new to judge, or not of this cluster at all.
         later.retain(|(segment, _)| segment.to > base.unwrap_or(newest).header().revision && segment.to <= revision);
         let faults = self.faults(cluster, &later, is_thorough).await?;
-        let (from_newest, needed) = (follow(newest, &later, &faults), self.signals.needed_base().unwrap_or(0));
+        let from_newest = follow(newest, &later, &faults);
+        let needed = self.signals.needed_base().unwrap_or(0);
         let gap = (newest.header().revision < needed && !later.is_empty())
             .then(|| "the log archive has a gap, and no snapshot follows it yet".to_owned());
         finding.reached = from_newest.as_ref().ok().copied();
@@ -134,7 +137,8 @@ impl Offsite {
         log: &[(&Segment, &Stored)],
         is_thorough: bool,
     ) -> Result<Vec<Option<Error>>, Error> {
-        let (mut bytes, mut checks) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut checks = Vec::new();
         for (segment, stored) in log.iter().rev() {
             bytes += stored.object.as_ref().map_or(0, |object| object.size);
             let rereads = is_thorough && checks.len() < REREAD_SEGMENTS && bytes <= REREAD_BYTES;
@@ -153,9 +157,11 @@ pub(crate) fn age(time: i64) -> Duration {
 
 /// `revision` is the cluster's present one.
 fn judge_lines(survey: &Survey, cluster: u64, revision: u64) -> Finding {
-    let (current, own) = (survey.lines.current(), survey.lines.get(cluster));
+    let current = survey.lines.current();
+    let own = survey.lines.get(cluster);
     let others: Vec<String> = current.iter().filter(|line| line.id.0 != cluster).map(|line| line.to_string()).collect();
-    let (id, is_dropped) = (Id(cluster), own.is_some_and(|own| own.is_dropped));
+    let id = Id(cluster);
+    let is_dropped = own.is_some_and(|own| own.is_dropped);
     let remedy = format!("If this cluster is the one to keep, stop the other and run `coracle snapshot choose {id}`");
     let rivalry = match others.join(" and ") {
         _ if is_dropped => Some(format!("`coracle snapshot choose` has dropped this cluster's line {id}. {remedy}")),
@@ -169,7 +175,8 @@ fn judge_lines(survey: &Survey, cluster: u64, revision: u64) -> Finding {
 
 /// The Unix time that the log reaches from a snapshot, or why it does not reach its end.
 fn follow(snapshot: &Remote, log: &[(&Segment, &Stored)], faults: &[Option<Error>]) -> Result<i64, String> {
-    let (mut revision, mut time) = (snapshot.header().revision, snapshot.header().created.cast_signed());
+    let mut revision = snapshot.header().revision;
+    let mut time = snapshot.header().created.cast_signed();
     for ((segment, _), fault) in log.iter().zip(faults) {
         if fault.is_none() && segment.from <= revision && segment.to > revision {
             revision = segment.to;

@@ -55,7 +55,9 @@ impl<'a> Collector<'a> {
         tokio::time::sleep(STEP).await;
         self.keeper.check_state()?;
         let state = self.keeper.storage().state();
-        let (from, to, ended) = (self.revision, state.revision().get(), Timestamp::now().as_millisecond());
+        let from = self.revision;
+        let to = state.revision().get();
+        let ended = Timestamp::now().as_millisecond();
         let files = self.keeper.files()?;
         let mut changes = Vec::new();
         while self.revision < to {

@@ -135,7 +135,9 @@ impl Reader<'_> {
         let mut replay = Replay::new(base, self.time);
         let log = self.survey.logs.get(&line.0).into_iter().flat_map(|log| log.keys().copied());
         let later: Vec<Segment> = log.filter(|segment| segment.to > replay.revision()).collect();
-        let (count, mut unread, mut applied) = (later.len(), Vec::new(), Ok(()));
+        let count = later.len();
+        let mut unread = Vec::new();
+        let mut applied = Ok(());
         let download = |segment: Segment| async move { (segment, self.bucket.get(&segment.name(line.0)).await) };
         let mut downloads = pin!(stream::iter(later).map(download).buffered(PARALLEL).enumerate());
         while applied.is_ok()
@@ -151,7 +153,8 @@ impl Reader<'_> {
             }
             progress(at + 1, count);
         }
-        let (revision, last) = (replay.revision(), replay.reached());
+        let revision = replay.revision();
+        let last = replay.reached();
         // Another segment may have had the same changes.
         let blocking = unread.iter().position(|(segment, _)| segment.to > revision);
         match (applied.and_then(|()| replay.finish()), blocking) {

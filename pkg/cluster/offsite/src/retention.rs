@@ -52,7 +52,8 @@ impl Bucket {
     ) -> Result<Vec<String>, Error> {
         // The retention of the log decides about its bases.
         let has_log = |one: &Remote| one.header().cluster.is_some_and(|id| survey.logs.contains_key(&id));
-        let (mut kept, mut old) = (0, Vec::new());
+        let mut kept = 0;
+        let mut old = Vec::new();
         for remote in survey.prunable_snapshots(cluster) {
             if !remote.listed.is_of(name, node) || (remote.is_base() && has_log(remote)) {
                 continue;
@@ -99,7 +100,8 @@ impl Bucket {
 
     /// Deletes from the last to the first. One that is locked does not keep the others.
     async fn delete_snapshots(&self, old: &[&Remote]) -> Result<Vec<String>, Error> {
-        let (mut deleted, mut refusal) = (Vec::new(), None);
+        let mut deleted = Vec::new();
+        let mut refusal = None;
         for name in old.iter().rev().map(|remote| &remote.listed.name) {
             match Error::of_object(self.delete_objects_of(name).await)? {
                 Ok(()) => deleted.push(name.clone()),

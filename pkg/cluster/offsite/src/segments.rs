@@ -40,7 +40,8 @@ impl Segment {
     /// The cluster, the segment and the ending, if [`Self::name_in`] made this name.
     fn parse<'a>(folder: &str, name: &'a str) -> Option<(u64, Self, &'a str)> {
         let (cluster, file) = name.strip_prefix(folder)?.strip_prefix('/')?.split_once('/')?;
-        let (cluster, (span, ending)) = (u64::from_str_radix(cluster, 16).ok()?, file.split_once('.')?);
+        let cluster = u64::from_str_radix(cluster, 16).ok()?;
+        let (span, ending) = file.split_once('.')?;
         let [from, to, ended] = span.split('-').collect::<Vec<_>>()[..] else { return None };
         let segment = Self { from: from.parse().ok()?, to: to.parse().ok()?, ended: ended.parse().ok()? };
         (segment.name_in(folder, cluster, ending) == name).then_some((cluster, segment, ending))

@@ -59,8 +59,8 @@ impl Settings {
 
     /// `None` for Amazon's own, which depends on the region.
     pub(crate) fn url(&self) -> Result<Option<String>, Error> {
-        let (scheme, endpoint) =
-            (if self.is_plain_http { "http" } else { "https" }, self.endpoint.trim_end_matches('/'));
+        let scheme = if self.is_plain_http { "http" } else { "https" };
+        let endpoint = self.endpoint.trim_end_matches('/');
         let url = match endpoint.split_once("://") {
             None if endpoint == AMAZON => return Ok(None),
             None => format!("{scheme}://{endpoint}"),

@@ -71,7 +71,8 @@ impl Bucket {
         let names: BTreeSet<&str> = objects.iter().map(|object| without_ending(&object.name)).collect();
         let mut describing = Vec::new();
         for name in names.into_iter().filter(|name| check_name(name).is_ok()) {
-            let (data, description) = (find(format!("{name}.age")), find(format!("{name}.json")));
+            let data = find(format!("{name}.age"));
+            let description = find(format!("{name}.json"));
             let count = usize::from(data.is_some()) + usize::from(description.is_some());
             if count == 2 || (count == 1 && time_of(name).is_some()) {
                 describing.push(self.remote(name.to_owned(), data, description));

@@ -38,7 +38,8 @@ impl Bucket {
     /// With the key, a snapshot whose description is lost is known by its own header.
     pub async fn survey_with(&self, key: Option<&RecoveryKey>) -> Result<Survey, Error> {
         // A line uploads a snapshot before its first segment, so this order shows no new line as one without snapshots.
-        let (logs, objects) = (segments::list_all(self).await?, self.list().await?);
+        let logs = segments::list_all(self).await?;
+        let objects = self.list().await?;
         let mut snapshots = self.remotes(&objects).await?;
         for remote in snapshots.iter_mut().filter(|remote| remote.listed.problem.is_some()) {
             let Some(key) = key else { break };
@@ -73,9 +74,11 @@ impl Bucket {
 fn traces<'a>(snapshots: &'a [Remote], logs: &BTreeMap<u64, Log>) -> BTreeMap<u64, Vec<Trace<'a>>> {
     let mut traces = BTreeMap::<u64, Vec<Trace<'a>>>::new();
     for remote in snapshots.iter().filter(|remote| !remote.is_late) {
-        let (header, is_listed) = (remote.header(), remote.listed.problem.is_none());
+        let header = remote.header();
+        let is_listed = remote.listed.problem.is_none();
         let Some(cluster) = header.cluster else { continue };
-        let (revision, time) = (header.revision, header.created.cast_signed());
+        let revision = header.revision;
+        let time = header.created.cast_signed();
         let stored = remote.described.map(|millis| millis / 1000);
         traces.entry(cluster).or_default().push(Trace { revision, time, stored, header: Some(header), is_listed });
     }

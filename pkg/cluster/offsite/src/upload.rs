@@ -40,11 +40,13 @@ impl Offsite {
         }
         let (name, is_there) = self.name_for(snapshot).await?;
         if !is_there {
-            let (folder, local, recipients) =
-                (keeper.folder().to_owned(), snapshot.name.clone(), self.recipients.clone());
+            let folder = keeper.folder().to_owned();
+            let local = snapshot.name.clone();
+            let recipients = self.recipients.clone();
             let encrypted = tokio::task::spawn_blocking(move || encrypt(&folder, &local, &recipients)).await??;
             let checksum = self.bucket.put_from(&format!("{name}.age"), tokio::fs::File::from_std(encrypted)).await?;
-            let (mut header, late) = (snapshot.header.clone(), snapshot.header.cluster != Some(lineage.cluster));
+            let mut header = snapshot.header.clone();
+            let late = snapshot.header.cluster != Some(lineage.cluster);
             if !late {
                 header = Header { earlier: lineage.earlier, start: lineage.start, ..header };
             }
@@ -60,7 +62,8 @@ impl Offsite {
     /// A name that replaces no other snapshot, and whether the bucket already has this one under it. Another line may
     /// have a node of the same name, and the same schedule.
     async fn name_for(&self, snapshot: &Listed) -> Result<(String, bool), Error> {
-        let (objects, time) = (self.bucket.list().await?, time_of(&snapshot.name).unwrap_or(0));
+        let objects = self.bucket.list().await?;
+        let time = time_of(&snapshot.name).unwrap_or(0);
         let stem = snapshot.name.rsplit_once('-').map_or(&*snapshot.name, |(stem, _)| stem);
         let identity = |header: &Header| (header.cluster, header.revision, header.created);
         for name in (time..time + NAMES_MAX).map(|time| format!("{stem}-{time}")) {
@@ -105,7 +108,8 @@ pub(crate) async fn record_lineage(keeper: &SnapshotKeeper, survey: &Survey) -> 
             start.replaces = Some(survey.lines.replaced_by(&lineage.earlier, Some(lineage.cluster)));
         }
     };
-    let (known, mut completed) = (Lineage::of(keeper.storage()), Lineage::of(keeper.storage()));
+    let known = Lineage::of(keeper.storage());
+    let mut completed = Lineage::of(keeper.storage());
     complete(&mut completed);
     if completed == known { Ok(known) } else { Ok(Lineage::update(keeper.storage(), complete).await?) }
 }

@@ -80,7 +80,8 @@ enum Next {
 impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     /// Runs until it is dropped.
     pub async fn run(&self) {
-        let (mut saves, mut leads) = (self.keeper.saves(), self.keeper.storage().leadership());
+        let mut saves = self.keeper.saves();
+        let mut leads = self.keeper.storage().leadership();
         let mut pacing = Pacing::default();
         let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
@@ -248,7 +249,9 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         if !self.is_scheduled {
             return Ok(None);
         }
-        let (name, node, cluster) = (&self.schedule.name, self.keeper.node(), self.keeper.storage().cluster_id());
+        let name = &self.schedule.name;
+        let node = self.keeper.node();
+        let cluster = self.keeper.storage().cluster_id();
         let mut there = None;
         for remote in survey.snapshots_of(cluster.unwrap_or(0)).into_iter().filter(|one| one.listed.is_of(name, node)) {
             if Error::of_object(self.offsite.bucket.verify_snapshot(remote, false).await)?.is_ok() {
@@ -279,7 +282,8 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
 
     /// A bucket may refuse deletions on purpose, so a failure is no problem of the backups.
     async fn prune(&self, survey: &Survey, is_leader: bool) {
-        let (bucket, cluster) = (&self.offsite.bucket, self.keeper.storage().cluster_id().unwrap_or(0));
+        let bucket = &self.offsite.bucket;
+        let cluster = self.keeper.storage().cluster_id().unwrap_or(0);
         let mut outcome = Ok(());
         if self.retention > 0 {
             let own = (&*self.schedule.name, self.keeper.node());

@@ -22,9 +22,12 @@ pub(crate) async fn follow(admin: &Client, generation: u64, servers: &[String]) 
     let stop = Shutdown::new();
     let _stop = stop.token().drop_guard();
     let nodes = Informers::new(admin.clone(), stop).get::<Node>(Scope::all());
-    let (mut changes, api, wanted) = (nodes.subscribe(), Api::<Node>::all(admin.clone()), generation.to_string());
+    let mut changes = nodes.subscribe();
+    let api = Api::<Node>::all(admin.clone());
+    let wanted = generation.to_string();
     nodes.synced().await;
-    let (mut fewest, mut deadline) = (usize::MAX, Instant::now());
+    let mut fewest = usize::MAX;
+    let mut deadline = Instant::now();
     let mut asked = std::collections::HashSet::new();
     loop {
         while changes.try_next().is_some() {}

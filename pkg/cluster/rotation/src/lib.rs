@@ -140,7 +140,8 @@ impl Rotations {
             return Err(Error::Busy);
         }
         *progress = Some(Progress { id, is_running: true, ..Progress::default() });
-        let (this, stop) = (self.clone(), shutdown.clone());
+        let this = self.clone();
+        let stop = shutdown.clone();
         shutdown.spawn(async move {
             let done = |step: &str| {
                 tracing::info!(?operation, step, "replacing keys");
@@ -179,7 +180,8 @@ impl Rotations {
 
     /// Keeps `server/token` valid until shutdown.
     pub fn follow_token(&self, admin: Client, shutdown: &Shutdown) {
-        let (server, informers) = (self.server.clone(), client::Informers::new(admin, shutdown.clone()));
+        let server = self.server.clone();
+        let informers = client::Informers::new(admin, shutdown.clone());
         component_base::task::supervise("server token", shutdown, move || {
             token::follow(server.clone(), informers.clone())
         });

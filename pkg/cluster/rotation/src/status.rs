@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn an_unused_key_and_an_old_folder_are_mentioned() {
         assert_eq!(beside_a_clean_one(Ok(clean())).notes, ["All Secrets are encrypted."]);
-        let (previous_keys, old_folders) = (vec!["old".to_owned()], vec!["/data/server-old-1".into()]);
+        let previous_keys = vec!["old".to_owned()];
+        let old_folders = vec!["/data/server-old-1".into()];
         let Finding { notes, problems } =
             beside_a_clean_one(Ok(inspected(Inspection { previous_keys, old_folders, ..Inspection::default() })));
         assert!(problems.is_empty(), "{problems:?}");

@@ -47,7 +47,8 @@ pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<
 
 /// Returns false if no server has the token.
 async fn fetch(server: &Server, hash: String) -> Result<bool, Error> {
-    let (members, message) = (server.members().await, Message::Token(hash.clone()));
+    let members = server.members().await;
+    let message = Message::Token(hash.clone());
     let answers = join_all(members.iter().map(|member| server.ask::<Option<String>>(member, &message))).await;
     let Some(secret) = answers.into_iter().flatten().flatten().find(|secret| join_token::hash(secret) == hash) else {
         return Ok(false);

@@ -126,7 +126,8 @@ async fn apply_file(client: &Client, bytes: &[u8]) -> Result<(), String> {
     let is_list = |document: &Value| document.str_at("kind").ends_with("List") && document["items"].is_array();
     let objects =
         documents.iter().flat_map(|one| if is_list(one) { one.array_at("items") } else { std::slice::from_ref(one) });
-    let (mut kinds, mut problems) = (HashMap::new(), Vec::new());
+    let mut kinds = HashMap::new();
+    let mut problems = Vec::new();
     for object in objects {
         if let Err(error) = apply(client, &mut kinds, object).await {
             problems.push(format!("{} {:?}: {error}", object.str_at("kind"), object.str_at("metadata/name")));

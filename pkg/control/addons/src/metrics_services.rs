@@ -70,7 +70,8 @@ impl Observed {
         if is_foreign(&self.service) || is_foreign(&self.endpoints) {
             return Vec::new();
         }
-        let (addresses, mut writes) = (&self.servers["subsets"][0]["addresses"], Vec::new());
+        let addresses = &self.servers["subsets"][0]["addresses"];
+        let mut writes = Vec::new();
         let port = port.filter(|_| addresses.is_array());
         let metadata = json!({"name": name, "labels": {"app.kubernetes.io/name": name, MANAGED_BY: "coracle"}});
         let ports = json!([{"name": PORT_NAME, "port": port, "protocol": "TCP"}]);

@@ -147,10 +147,12 @@ impl Snapshot {
     }
 
     fn add_storage(&mut self, resource: &str, object: &Value) -> serde_json::Result<()> {
-        let (name, known) = (object.name(), &self.storage.volumes);
+        let name = object.name();
+        let known = &self.storage.volumes;
         match resource {
             "persistentvolumeclaims" => {
-                let (key, claim) = (ObjectKey::new(object.namespace(), name), decode::<Claim>(object)?);
+                let key = ObjectKey::new(object.namespace(), name);
+                let claim = decode::<Claim>(object)?;
                 self.claims.insert(key.clone(), claim.volume.to_string());
                 known.set_claim(key, Some(Arc::new(claim)));
             }

@@ -21,7 +21,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let mut tasks = Tasks::new();
     tasks.feed(&roles, {
-        let (queue, roles) = (queue.clone(), roles.store());
+        let queue = queue.clone();
+        let roles = roles.store();
         move |_| {
             // To find the roles that select this one, or did, all roles with a selector are checked; there are few.
             for role in roles.list().iter().filter(|role| role.aggregation_rule.is_some()) {

@@ -139,7 +139,8 @@ impl Fake {
     }
 
     pub fn context(&self) -> Context {
-        let (client, shutdown) = (self.client(), Shutdown::new());
+        let client = self.client();
+        let shutdown = Shutdown::new();
         Context {
             informers: Informers::new(client.clone(), shutdown.clone()),
             recorder: Recorder::new(client.clone(), "test", "", &shutdown),

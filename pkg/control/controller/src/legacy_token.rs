@@ -107,8 +107,8 @@ impl Controller {
 
     async fn apply(&self, action: Action, secret: Arc<Secret>, today: Date) -> Result<(), Error> {
         let metadata = &secret.metadata;
-        let (name, namespace) =
-            (metadata.name.as_deref().unwrap_or_default(), metadata.namespace.as_deref().unwrap_or_default());
+        let name = metadata.name.as_deref().unwrap_or_default();
+        let namespace = metadata.namespace.as_deref().unwrap_or_default();
         // The caches do not have the Secrets of pods.
         let pods: Api<Pod> = Api::namespaced(self.context.informers.client().clone(), namespace);
         let pods = serde_json::to_value(pods.list(&ListParams::default()).await?.items)?;

@@ -269,7 +269,8 @@ fn all(config: &Config) -> Vec<Controller> {
         Controller::new(permit::annotator::NAME, permit::annotator::NAME, permit::annotator::run),
     ];
     if let Some(signers) = config.signers.clone() {
-        let (identity, reserved) = ("certificate-controller", signers.reserved.clone());
+        let identity = "certificate-controller";
+        let reserved = signers.reserved.clone();
         all.push(Controller::new(identity, "certificate-controller", move |context| {
             certificates::sign::run(context, signers.clone())
         }));

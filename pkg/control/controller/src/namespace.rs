@@ -46,7 +46,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed(&namespaces, enqueue(&queue));
     // When the last pod is gone, everything else can go.
     tasks.feed(&pods, {
-        let (queue, namespaces) = (queue.clone(), namespaces.store());
+        let queue = queue.clone();
+        let namespaces = namespaces.store();
         move |change| {
             let namespace = &change.key.namespace;
             let terminating =

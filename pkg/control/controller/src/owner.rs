@@ -48,7 +48,8 @@ pub fn controller_of(metadata: &ObjectMeta) -> Option<&OwnerReference> {
 /// Controllers of a kind that are affected by a pod's change: the current one and, if different, the previous one.
 pub fn concerned<'a>(change: &'a Change<SlimPod>, kind: &str) -> impl Iterator<Item = &'a Owner> {
     let of = |pod: &'a Arc<SlimPod>| pod.controller().filter(|owner| owner.kind == kind);
-    let (old, new) = (change.old.as_ref().and_then(of), change.new.as_ref().and_then(of));
+    let old = change.old.as_ref().and_then(of);
+    let new = change.new.as_ref().and_then(of);
     let former = old.filter(|old| new.is_none_or(|new| new.uid != old.uid));
     former.into_iter().chain(new)
 }
@@ -87,7 +88,8 @@ where
     K: Cached + Clone + std::fmt::Debug + k8s_openapi::Metadata<Ty = ObjectMeta>,
 {
     let live = api.get(object.name()).await?;
-    let (name, live) = (object.name(), live.metadata());
+    let name = object.name();
+    let live = live.metadata();
     if live.uid != object.metadata().uid {
         return Err(Error::Invalid(format!("original {} {name} is gone", K::KIND)));
     }
@@ -139,7 +141,8 @@ where
         + kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
 {
     let metadata = object.metadata();
-    let (uid, namespace) = (metadata.uid.as_deref().unwrap_or(""), metadata.namespace.as_deref().unwrap_or(""));
+    let uid = metadata.uid.as_deref().unwrap_or("");
+    let namespace = metadata.namespace.as_deref().unwrap_or("");
     let claim = Claim { uid, deleting: metadata.deletion_timestamp.is_some() };
     let sorted = filter_claimed(&claim, candidates, matches);
     let mut owned = sorted.owned;

@@ -63,7 +63,9 @@ pub async fn run(context: Context, ended_max: usize) -> Result<(), Error> {
         }
     });
     tasks.feed(&pods, {
-        let (queue, nodes, ended) = (queue.clone(), nodes.store(), ended.clone());
+        let queue = queue.clone();
+        let nodes = nodes.store();
+        let ended = ended.clone();
         move |change: &Change<SlimPod>| {
             let Some(pod) = &change.new else { return };
             let node = nodes.get("", &pod.node_name);
@@ -86,7 +88,8 @@ pub async fn run(context: Context, ended_max: usize) -> Result<(), Error> {
     });
     let more = queue.clone();
     tasks.work(NAME, &queue, WORKERS, move |key| {
-        let (controller, ended) = (controller.clone(), ended.clone());
+        let controller = controller.clone();
+        let ended = ended.clone();
         if key == too_many() {
             oldest_beyond(ended_max, ended.get("")).for_each(|key| more.add(key));
         }

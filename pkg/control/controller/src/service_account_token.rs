@@ -110,7 +110,8 @@ impl Controller {
 
     /// The Secret's account. Read live if it is missing from the cache, because it may be new.
     async fn account(&self, secret: &Secret) -> Result<Option<Arc<ServiceAccount>>, Error> {
-        let (namespace, name) = (secret.namespace(), annotation(secret, ACCOUNT));
+        let namespace = secret.namespace();
+        let name = annotation(secret, ACCOUNT);
         if let Some(account) = self.accounts.get(namespace, name).filter(|account| is_meant(secret, account)) {
             return Ok(Some(account));
         }

@@ -341,7 +341,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn work_goes_on_soon_after_a_long_outage() {
-        let (queue, mut tasks) = (WorkQueue::new("test"), Tasks::new());
+        let queue = WorkQueue::new("test");
+        let mut tasks = Tasks::new();
         let repaired = tokio::time::Instant::now() + Duration::from_secs(100);
         let (synced, mut seen) = watch::channel(());
         tasks.work("test", &queue, 1, move |()| {

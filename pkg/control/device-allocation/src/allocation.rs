@@ -113,7 +113,8 @@ fn result(ask: &Ask, Candidate { device, slice, .. }: &Candidate<'_>) -> DeviceR
 
 /// The nodes that can use all devices; `None` for all nodes.
 fn node_selector(picked: &[Picked<'_>], node: &str) -> Option<NodeSelector> {
-    let (mut expressions, mut fields) = (Vec::new(), Vec::new());
+    let mut expressions = Vec::new();
+    let mut fields = Vec::new();
     for (_, Candidate { device, .. }) in picked {
         match device.place.as_deref() {
             Some(NodeScope::Selected { selector, .. }) if !device.binds_to_node => {

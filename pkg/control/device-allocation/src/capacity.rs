@@ -38,7 +38,8 @@ enum Amounts {
 impl Amounts {
     fn of(policy: &api::CapacityRequestPolicy) -> Self {
         if let Some(range) = &policy.valid_range {
-            let (max, step) = (range.max.as_ref().map(read), range.step.as_ref().map(read));
+            let max = range.max.as_ref().map(read);
+            let step = range.step.as_ref().map(read);
             return Self::Range { min: read(&range.min), max, step };
         }
         match &policy.valid_values {
@@ -65,7 +66,8 @@ fn next_step(min: Quantity, step: Option<Quantity>, wanted: Quantity) -> Option<
     let Some(step) = step.filter(|step| *step > Quantity::ZERO) else { return Some(wanted) };
     let is_whole = [min, step, wanted].iter().all(Quantity::is_whole);
     let number = |quantity: Quantity| i128::from(if is_whole { quantity.value() } else { quantity.milli_value() });
-    let (distance, size) = (number(wanted) - number(min), number(step));
+    let distance = number(wanted) - number(min);
+    let size = number(step);
     let reached = number(min) + (distance + size - 1) / size * size;
     let reached = i64::try_from(reached).ok()?;
     let format = step.format();

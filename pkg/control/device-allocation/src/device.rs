@@ -69,7 +69,8 @@ impl Device {
     pub(crate) fn new(device: api::Device, pool: &PoolId, place: Option<&Arc<NodeScope>>) -> Self {
         let driver = pool.driver.as_str();
         let own_place = || {
-            let (node, selector) = (device.node_name.as_deref(), device.node_selector.clone());
+            let node = device.node_name.as_deref();
+            let selector = device.node_selector.clone();
             NodeScope::new(node, selector, device.all_nodes == Some(true)).map(Arc::new)
         };
         let attributes: Vec<_> = device.attributes.iter().flatten().collect();

@@ -195,7 +195,8 @@ impl Plan {
         class: impl Fn(&str) -> Option<Arc<DeviceClass>>,
         expressions: &Expressions,
     ) -> Result<Self, PlanError> {
-        let (mut requests, mut number) = (Vec::new(), 0);
+        let mut requests = Vec::new();
+        let mut number = 0;
         for (index, claim) in claims.iter().enumerate() {
             let Some(devices) = devices(claim) else { continue };
             for request in devices.requests.iter().flatten() {

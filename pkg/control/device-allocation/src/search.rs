@@ -305,7 +305,8 @@ impl<'a> Search<'a> {
     }
 
     fn are_alike(&mut self, first: usize, second: usize) -> bool {
-        let (one, other) = (self.candidates[first], self.candidates[second]);
+        let one = self.candidates[first];
+        let other = self.candidates[second];
         let plan = self.plan;
         let mut asks = plan.requests.iter().flat_map(|request| &request.alternatives);
         !one.device.is_shared

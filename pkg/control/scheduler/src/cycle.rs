@@ -179,8 +179,11 @@ impl Scheduler {
 
     fn feasible(&mut self, pod: &Arc<Pod>, filters: &Filters, cluster: &Cluster) -> Result<Found, FitError> {
         let nodes = cluster.size();
-        let (wanted, slots) = (wanted_feasible(nodes, self.profile.percentage), cluster.slots());
-        let (mut feasible, mut reasons, mut wakes) = (Vec::new(), Vec::new(), Wakes::default());
+        let wanted = wanted_feasible(nodes, self.profile.percentage);
+        let slots = cluster.slots();
+        let mut feasible = Vec::new();
+        let mut reasons = Vec::new();
+        let mut wakes = Wakes::default();
         let mut answers = self.memory.of(pod, cluster);
         for index in (self.next_start.min(slots)..slots).chain(0..self.next_start.min(slots)) {
             if cluster.version(index) == 0 {

@@ -138,7 +138,8 @@ fn affinity(kind: &str, key: &str) -> Value {
 #[test]
 fn pods_attract_and_repel_each_other() {
     let mut cluster = three();
-    let (host, zone) = ("kubernetes.io/hostname", "topology.kubernetes.io/zone");
+    let host = "kubernetes.io/hostname";
+    let zone = "topology.kubernetes.io/zone";
     assert!(decide(&pod("first", affinity("podAffinity", host)), &mut cluster).is_ok(), "the first finds a place");
     cluster.place(pod("p1", json!({})), "c");
     assert_eq!(decide(&pod("p", affinity("podAffinity", zone)), &mut cluster), Ok("c".into()));

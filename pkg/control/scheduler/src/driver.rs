@@ -175,7 +175,8 @@ impl Driver {
         if happened.kinds.is_empty() {
             return;
         }
-        let (schedulers, cluster) = (&self.schedulers, &self.cluster);
+        let schedulers = &self.schedulers;
+        let cluster = &self.cluster;
         self.queue.happened(happened.kinds, Instant::now(), |pod, wakes| {
             let scheduler = schedulers.get(&pod.spec.scheduler_name);
             scheduler.is_some_and(|scheduler| scheduler.profile().may_help(pod, wakes, &happened, cluster))
@@ -267,8 +268,11 @@ impl Driver {
 
     /// Writes the binding, as soon as a slot is free.
     fn write_binding(&self, key: ObjectKey, pod: Arc<Pod>, node: String, permit: Option<OwnedSemaphorePermit>) {
-        let (writer, reports, places) = (self.writer.clone(), self.reports.clone(), self.bindings.clone());
-        let (extenders, begun) = (self.extenders.clone(), self.queue.begun(&key));
+        let writer = self.writer.clone();
+        let reports = self.reports.clone();
+        let places = self.bindings.clone();
+        let extenders = self.extenders.clone();
+        let begun = self.queue.begun(&key);
         metrics::BINDING.inc();
         let span = tracing::debug_span!("bind", pod = %key, node);
         let binding = async move {

@@ -69,9 +69,11 @@ async fn lead(config: Config, shutdown: Shutdown) {
         ..Election::new(&lease.name, &config.identity, config.timings)
     };
     let schedule = {
-        let (client, configuration) = (client.clone(), configuration.clone());
+        let client = client.clone();
+        let configuration = configuration.clone();
         move |term| {
-            let (client, configuration) = (client.clone(), configuration.clone());
+            let client = client.clone();
+            let configuration = configuration.clone();
             async move { driver::run(client, &configuration, term).await }
         }
     };

@@ -84,7 +84,8 @@ pub fn candidates(
     let Some(settings) = &scheduler.profile().preemption else { return Err(NoRoom::default()) };
     // The number of candidate nodes to choose from.
     let wanted = (nodes * settings.candidates_percentage / 100).max(settings.candidates_absolute);
-    let (mut candidates, mut texts) = (Vec::new(), Vec::new());
+    let mut candidates = Vec::new();
+    let mut texts = Vec::new();
     // Begins at a random node, or every pod would first try those where others have just made room.
     let (first, rest) = error.reasons.split_at(rand::random_range(0..=error.reasons.len()));
     for (index, reason) in rest.iter().chain(first) {
@@ -174,7 +175,8 @@ fn victims(
     }
     lower.sort_by(|a, b| importance(b).cmp(&importance(a)));
     let (protected, free) = split_by_budgets(lower, budgets);
-    let (mut victims, mut violations) = (Vec::new(), 0);
+    let mut victims = Vec::new();
+    let mut violations = 0;
     for (candidate, counts) in protected.into_iter().map(|p| (p, 1)).chain(free.into_iter().map(|p| (p, 0))) {
         node.change(&candidate, 1);
         if !node.fits() {
@@ -197,7 +199,8 @@ fn split_by_budgets(pods: Vec<Arc<Pod>>, budgets: &[Arc<PodDisruptionBudget>]) -
     pods.into_iter().partition(|pod| {
         let mut protected = false;
         for (index, budget) in budgets.iter().enumerate() {
-            let (spec, status) = (budget.spec.as_ref(), budget.status.as_ref());
+            let spec = budget.spec.as_ref();
+            let status = budget.status.as_ref();
             let covers = budget.metadata.namespace.as_deref() == Some(&pod.metadata.namespace)
                 && spec.and_then(|s| s.selector.as_ref()).is_some_and(|s| {
                     let selector = selector::compile(Some(s));

@@ -41,7 +41,8 @@ pub struct Enabled {
 impl Profile {
     /// `state` is shared with the loop that updates it.
     pub fn new(settings: &ProfileSettings, state: &State) -> Self {
-        let (enabled, arguments) = (&settings.plugins, &settings.arguments);
+        let enabled = &settings.plugins;
+        let arguments = &settings.arguments;
         let enable = |plugin| Enabled::new(plugin, enabled);
         let mut plugins: Vec<Enabled> = all(state, arguments).into_iter().map(enable).collect();
         plugins.retain(|one| one.pre_filters || one.filters.is_some() || one.weight > 0);

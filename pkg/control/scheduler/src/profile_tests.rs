@@ -137,7 +137,9 @@ fn a_pod_is_woken_only_by_what_may_help_it() {
         json!({ "affinity": { kind: { "requiredDuringSchedulingIgnoredDuringExecution": [term] } } })
     };
     let other = |spec: Value, app: &str| Subject::Pod(pod("other", spec, json!({ "app": app })));
-    let (added, gone, placed) = (Events::NODE_ADDED, Events::POD_GONE, Events::POD_PLACED);
+    let added = Events::NODE_ADDED;
+    let gone = Events::POD_GONE;
+    let placed = Events::POD_PLACED;
     let cases = [
         (large(), added, node("d", "10", "d", json!({})), false),
         (large(), added, node("d", "30", "d", json!({})), true),

@@ -28,7 +28,8 @@ fn higher_priority_first_then_first_come() {
 
 #[test]
 fn a_failed_pod_waits_for_what_may_help_and_then_for_its_backoff() {
-    let (mut queue, now) = (SchedulingQueue::default(), Instant::now());
+    let mut queue = SchedulingQueue::default();
+    let now = Instant::now();
     let (key, pod) = pod("a", 0, &[]);
     queue.set(key.clone(), pod);
     assert_eq!(names(&mut queue), ["a"]);
@@ -46,7 +47,8 @@ fn a_failed_pod_waits_for_what_may_help_and_then_for_its_backoff() {
 
 #[test]
 fn a_pod_may_be_tried_again_without_an_event() {
-    let (mut queue, now) = (SchedulingQueue::default(), Instant::now());
+    let mut queue = SchedulingQueue::default();
+    let now = Instant::now();
     let (key, pod) = pod("a", 0, &[]);
     queue.set(key.clone(), pod);
     assert!(!queue.retry(&key, "a", now), "it is ready");
@@ -59,7 +61,8 @@ fn a_pod_may_be_tried_again_without_an_event() {
 
 #[test]
 fn an_event_wakes_only_the_pods_that_it_may_help() {
-    let (mut queue, now) = (SchedulingQueue::default(), Instant::now());
+    let mut queue = SchedulingQueue::default();
+    let now = Instant::now();
     for name in ["a", "b"] {
         let (key, pod) = pod(name, 0, &[]);
         queue.set(key, pod);
@@ -75,7 +78,8 @@ fn an_event_wakes_only_the_pods_that_it_may_help() {
 
 #[test]
 fn what_happens_during_an_attempt_is_not_missed() {
-    let (mut queue, now) = (SchedulingQueue::default(), Instant::now());
+    let mut queue = SchedulingQueue::default();
+    let now = Instant::now();
     let (key, pod) = pod("a", 0, &[]);
     queue.set(key.clone(), pod);
     assert_eq!(names(&mut queue), ["a"]);
@@ -87,7 +91,8 @@ fn what_happens_during_an_attempt_is_not_missed() {
 
 #[test]
 fn a_claim_wakes_the_pods_that_use_it() {
-    let (mut queue, now) = (SchedulingQueue::default(), Instant::now());
+    let mut queue = SchedulingQueue::default();
+    let now = Instant::now();
     for name in ["a", "b"] {
         let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": name}}]);
         let metadata = json!({"name": name, "namespace": "default", "uid": name});
@@ -122,7 +127,8 @@ fn gates_hold_until_the_last_is_gone() {
 
 #[test]
 fn nothing_waits_for_ever() {
-    let (mut queue, now) = (SchedulingQueue::default(), Instant::now());
+    let mut queue = SchedulingQueue::default();
+    let now = Instant::now();
     let (key, pod) = pod("a", 0, &[]);
     queue.set(key.clone(), pod);
     assert_eq!(names(&mut queue), ["a"]);

@@ -19,7 +19,8 @@ pub fn limited(client: Client, limit: RateLimit) -> Client {
     let bucket = Arc::new(Mutex::new(TokenBucket::new(interval, limit.burst, Instant::now())));
     let namespace = client.default_namespace().to_owned();
     let service = tower::service_fn(move |request: Request<Body>| {
-        let (client, bucket) = (client.clone(), bucket.clone());
+        let client = client.clone();
+        let bucket = bucket.clone();
         async move {
             let delay = bucket.lock().reserve(Instant::now());
             sleep(delay).await;

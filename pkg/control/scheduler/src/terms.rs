@@ -76,7 +76,8 @@ pub struct Terms {
 impl Terms {
     /// `None` for a pod without inter-pod affinity.
     pub fn of(affinity: &Affinity, pod: &Metadata) -> Option<Arc<Self>> {
-        let (attracted, repelled) = (affinity.pod_affinity.as_ref(), affinity.pod_anti_affinity.as_ref());
+        let attracted = affinity.pod_affinity.as_ref();
+        let repelled = affinity.pod_anti_affinity.as_ref();
         if attracted.is_none() && repelled.is_none() {
             return None;
         }

@@ -163,7 +163,9 @@ impl Volume {
 
     /// The volume as it will be after it is bound to the claim.
     pub fn promised_to(&self, claim: &Claim) -> Self {
-        let (namespace, name, uid) = (claim.namespace.clone(), claim.name.clone(), claim.uid.clone());
+        let namespace = claim.namespace.clone();
+        let name = claim.name.clone();
+        let uid = claim.uid.clone();
         Self { claim: Some(Box::new(ClaimRef { namespace, name, uid })), ..self.clone() }
     }
 

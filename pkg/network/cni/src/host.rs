@@ -274,7 +274,8 @@ mod tests {
     #[test]
     fn chained_plugins_stay_when_the_configuration_changes() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (path, range) = (folder.path().to_owned(), "10.42.0.0/24".parse().expect("a range"));
+        let path = folder.path().to_owned();
+        let range = "10.42.0.0/24".parse().expect("a range");
         let file = path.join(CONFLIST);
         let options = Options {
             bin_dir: path.clone(),

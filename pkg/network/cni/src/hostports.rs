@@ -108,7 +108,8 @@ pub fn recorded(data_dir: &Path) -> Result<Vec<(String, String)>, Error> {
 /// Recreates the tables with the script `tables`, and maps all recorded ports in the same transaction: a restart refuses no
 /// connection to them.
 pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
-    let (mut whole, mut of_pods) = (tables.to_owned(), Vec::new());
+    let mut whole = tables.to_owned();
+    let mut of_pods = Vec::new();
     let mut tracked = Vec::new();
     for (id, interface) in recorded(data_dir)? {
         let path = record_path(data_dir, &id, &interface);
@@ -169,7 +170,8 @@ fn elements(record: &Record) -> Result<Vec<String>, Error> {
                 is_mapped = true;
                 continue;
             }
-            let (ip, target) = (prefix(address.family()), port.container_port);
+            let ip = prefix(address.family());
+            let target = port.container_port;
             elements.push(format!("{ip} {TABLE} {map} {{ {key} : {address} . {target} }}"));
             is_mapped = true;
         }

@@ -109,7 +109,8 @@ fn show(mac: Option<Mac>) -> String {
 
 /// Undoes ADD. Succeeds if there is nothing to undo, or if the namespace is gone.
 fn delete(config: &NetworkConfig, request: &Request) -> Result<(), Error> {
-    let (id, interface) = (&request.container_id, &request.interface);
+    let id = &request.container_id;
+    let interface = &request.interface;
     hostports::remove(config.data_dir()?, id, interface)?;
     netlink::block_on(async |netlink| netlink.delete(&host_interface(id, interface)).await)?;
     // The address is freed last: nobody else may get it while the interface could still have it.
@@ -118,7 +119,8 @@ fn delete(config: &NetworkConfig, request: &Request) -> Result<(), Error> {
 }
 
 fn check(config: &NetworkConfig, request: &Request) -> Result<(), Error> {
-    let (id, interface) = (&request.container_id, &request.interface);
+    let id = &request.container_id;
+    let interface = &request.interface;
     let reserved = Ipam::open(config.data_dir()?, config.pool()?)?.find(id, interface)?;
     if reserved.is_empty() {
         return Err(Error::Check(format!("container {id} has no address")));

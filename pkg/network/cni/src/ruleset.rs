@@ -19,7 +19,8 @@ pub fn watched_rules(family: Family) -> String {
 /// The script for the table of one family, which is recreated so that no old rules remain. `pods` is the node's own
 /// range, `cluster` that of all nodes.
 pub fn script(bridge: &str, pods: IpNet, cluster: IpNet) -> String {
-    let (ip, address) = (nft::prefix(pods.family()), nft::address_type(pods.family()));
+    let ip = nft::prefix(pods.family());
+    let address = nft::address_type(pods.family());
     let (multicast, guard) = match pods.family() {
         Family::V4 => ("224.0.0.0/4", nft::LOOPBACK_GUARD.to_owned()),
         Family::V6 => ("ff00::/8", guard_routes(bridge)),

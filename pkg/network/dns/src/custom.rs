@@ -39,7 +39,8 @@ struct Rewrite {
 impl Custom {
     /// Reads the keys of the ConfigMap. Also returns the reason for each key that it leaves out.
     pub fn read(data: &BTreeMap<String, String>) -> (Self, Vec<String>) {
-        let (mut all, mut problems) = (Self::default(), Vec::new());
+        let mut all = Self::default();
+        let mut problems = Vec::new();
         for (key, text) in data {
             let room = |one: Self| match all.rewrites.len() + one.rewrites.len() > REWRITES_MAX {
                 true => Err(format!("there are more than {REWRITES_MAX} rewrites")),
@@ -58,7 +59,8 @@ impl Custom {
     }
 
     fn of_key(key: &str, text: &str) -> Result<Self, String> {
-        let (mut one, directives) = (Self::default(), corefile::parse(text).ok_or("its braces do not match")?);
+        let mut one = Self::default();
+        let directives = corefile::parse(text).ok_or("its braces do not match")?;
         match key.rsplit_once('.') {
             Some((_, "override")) => one.add_all(&Name::root(), &directives)?,
             Some((_, "server")) => {

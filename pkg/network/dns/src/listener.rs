@@ -85,7 +85,8 @@ async fn serve_udp<C: Cluster>(server: Arc<Server<C>>, socket: Arc<UdpSocket>, a
         match first {
             First::Done(response) => send(&socket, peer, &response, limit).await,
             First::Forward { response, question } => {
-                let (server, socket) = (server.clone(), socket.clone());
+                let server = server.clone();
+                let socket = socket.clone();
                 let Ok(slot) = server.forwarded.clone().try_acquire_owned() else {
                     send(&socket, peer, &failure(response), limit).await;
                     continue;

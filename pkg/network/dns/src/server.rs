@@ -106,7 +106,8 @@ impl<C: Cluster> Server<C> {
             response.metadata.response_code = code;
             return First::Done(response);
         }
-        let (name, kind) = (request.queries[0].name.clone(), request.queries[0].query_type);
+        let name = request.queries[0].name.clone();
+        let kind = request.queries[0].query_type;
         let target = self.custom.read().rewritten(&name);
         let Some(target) = target else { return self.look_up(response, name, kind) };
         let mut first = self.look_up(response, target.clone(), kind);
@@ -246,7 +247,8 @@ pub(crate) fn encode(response: &Message, limit: u16) -> Option<Vec<u8>> {
         shorter.answers = answers[..count].to_vec();
         fitting(&shorter)
     };
-    let (mut most, mut too_many) = (0, answers.len());
+    let mut most = 0;
+    let mut too_many = answers.len();
     while too_many - most > 1 {
         let middle = most.midpoint(too_many);
         if first(middle).is_some() {

@@ -111,7 +111,8 @@ struct Seen {
 }
 
 async fn sync(config: &Config, seen: &Seen) -> Result<(), kube::Error> {
-    let (client, subsets) = (config.informers.client(), subsets(config, &seen.nodes.list()));
+    let client = config.informers.client();
+    let subsets = subsets(config, &seen.nodes.list());
     match seen.named.get(NAMESPACE, NAME) {
         None if subsets.is_null() || !seen.holders.is_empty() => return Ok(()),
         None => drop(raw::send(client, "POST", SERVICES, &service(&config.addresses)).await?),

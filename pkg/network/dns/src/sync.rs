@@ -37,7 +37,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
     let nodes = config.node_informers.get::<Node>(Scope::all());
     let cluster = Watched::new(&config.informers, nodes.store());
-    let (mut changes, mut unreachable) = (nodes.subscribe(), config.peers.subscribe());
+    let mut changes = nodes.subscribe();
+    let mut unreachable = config.peers.subscribe();
     let mut dns = Dns::new(config, cluster.clone(), nodes.clone(), shutdown)?;
     let mut loopback = address::watch()?;
     let server = dns.server.clone();
@@ -46,8 +47,10 @@ pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
             let data = change.new.as_ref().and_then(|map| map.data.as_ref());
             server.customize(data.map(|data| Custom::read(data).0).unwrap_or_default());
         });
-    let (mut due, mut next_beat) = (Some(Instant::now() + PATIENCE), Instant::now());
-    let (mut has_names, mut has_nodes) = (false, false);
+    let mut due = Some(Instant::now() + PATIENCE);
+    let mut next_beat = Instant::now();
+    let mut has_names = false;
+    let mut has_nodes = false;
     loop {
         let mut has_news = true;
         tokio::select! {
@@ -129,7 +132,8 @@ impl<'a> Dns<'a> {
         }
         for address in local.iter().chain(&for_others) {
             if !self.listeners.contains_key(address) {
-                let (is_local, clients) = (local.contains(address), self.clients.clone());
+                let is_local = local.contains(address);
+                let clients = self.clients.clone();
                 let admits: Admits = Arc::new(move |client| is_local || clients.include(client));
                 let listener = Listener::open(&self.server, SocketAddr::new(*address, PORT), admits)?;
                 self.listeners.insert(*address, listener);
@@ -156,7 +160,9 @@ impl<'a> Dns<'a> {
     }
 
     fn stand_ins(&self, dns: IpAddr) -> Option<StandIns> {
-        let (config, own, all) = (self.config, self.own_address(dns)?, self.nodes.store().list());
+        let config = self.config;
+        let own = self.own_address(dns)?;
+        let all = self.nodes.store().list();
         let serving = nodes::serving(&all, config.network, dns.family());
         let others = nodes::stand_ins(&serving, &config.node_name, &config.peers.unreachable());
         let pods = config.cluster_cidr.get(dns.family()).copied();

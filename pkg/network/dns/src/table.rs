@@ -51,10 +51,13 @@ impl Table {
     /// The translation comes before that of any service proxy and of host ports. If no server listens, clients get no
     /// refusal: they try again after a timeout instead of failing.
     pub fn to_script(&self, has_zones: bool) -> String {
-        let (address, family) = (self.address, self.address.family());
-        let (table, ip) = (name(family), nft::prefix(family));
+        let address = self.address;
+        let family = self.address.family();
+        let table = name(family);
+        let ip = nft::prefix(family);
         let icmp = if family == Family::V4 { "icmp" } else { "icmpv6" };
-        let (server, lifetime) = (SocketAddr::new(address, PORT), LIFETIME.as_millis());
+        let server = SocketAddr::new(address, PORT);
+        let lifetime = LIFETIME.as_millis();
         let mut rules = Vec::new();
         if has_zones {
             rules.push(("zones", "ct state untracked return".to_owned()));
@@ -102,9 +105,11 @@ const IS_AWAY: &str = "meta protocol != @alive";
 impl StandIns {
     /// Rules with the names of their chains.
     fn rules(&self, address: IpAddr, has_zones: bool) -> Vec<(&'static str, String)> {
-        let (own, ip) = (self.own, nft::prefix(address.family()));
+        let own = self.own;
+        let ip = nft::prefix(address.family());
         let hops = if address.is_ipv4() { "ip ttl" } else { "ip6 hoplimit" };
-        let (clients, others) = (list(&self.clients), list(&self.others));
+        let clients = list(&self.clients);
+        let others = list(&self.others);
         let from_here = format!("{ip} daddr {address} {TRANSPORTS} th dport 53");
         let from_others =
             format!("{ip} daddr {own} {TRANSPORTS} th dport {PORT} {ip} saddr {{ {clients} }} {hops} > {HOPS_LEFT}");
@@ -116,7 +121,8 @@ impl StandIns {
             rules.push(("queries", format!("{queries} {IS_AWAY} goto stand-ins")));
         }
         for (number, other) in self.others.iter().enumerate() {
-            let (left, to) = (self.others.len() - number, SocketAddr::new(*other, PORT));
+            let left = self.others.len() - number;
+            let to = SocketAddr::new(*other, PORT);
             rules.push(("stand-ins", format!("numgen random mod {left} 0 {TRANSPORTS} dnat to {to}")));
         }
         let passed_on = format!("ct status dnat {ip} daddr {{ {others} }} {TRANSPORTS} th dport {PORT}");

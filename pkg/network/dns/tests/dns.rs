@@ -206,7 +206,8 @@ fn slices_of_go_clients_are_read() {
 /// A resolver that returns one address for every name and counts the queries.
 async fn upstream(delay: Duration) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (address, asked) = (socket.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let address = socket.local_addr().unwrap();
+    let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     tokio::spawn(async move {
         let mut buffer = [0; 1500];
@@ -283,7 +284,9 @@ async fn resolvers_with_habits_are_made_do_with() {
         answer.metadata.truncation = true;
         answer
     });
-    let (refuses, knows_no_edns, has_no_tcp) = (refuses.await, knows_no_edns.await, has_no_tcp.await);
+    let refuses = refuses.await;
+    let knows_no_edns = knows_no_edns.await;
+    let has_no_tcp = has_no_tcp.await;
     for (resolvers, truncated) in [(vec![refuses, knows_no_edns], false), (vec![has_no_tcp], true)] {
         let (server, _listener) = serve(Forwarder::to(&resolvers));
         let answer = ask(server, &question("www.example.org", RecordType::A, None)).await;
@@ -385,7 +388,8 @@ async fn a_loop_ends() {
 
 #[tokio::test]
 async fn the_users_zones_hosts_and_rewrites_and_the_nodes_have_names() {
-    let (stub, host) = (peculiar(with_address).await, peculiar(Message::into_response).await);
+    let stub = peculiar(with_address).await;
+    let host = peculiar(Message::into_response).await;
     let servers = format!(
         "corp.example:53 {{\n errors\n cache 30\n forward . {stub}\n}}\nlan {{\n hosts {{\n 192.0.2.5 nas.lan\n }}\n}}"
     );

@@ -64,12 +64,14 @@ fn play(dns: IpAddr, network: &str, length: &str) {
     let outside = Space::new("outside");
     outside.ip_lines(&format!("link add name hub up type bridge\naddr add {}{length} dev hub", address(9)));
     let [one, two, three] = [1, 2, 3].map(|number| {
-        let (space, own) = (Space::new(&format!("node{number}")), address(number));
+        let space = Space::new(&format!("node{number}"));
+        let own = address(number);
         outside.ip(&format!("link add name to{number} up master hub type veth peer name eth0 netns {}", space.0));
         space.ip_lines(&format!("link set eth0 up\naddr add {own}{length} dev eth0\naddr add {dns}{length} dev lo"));
         space.forward();
         serve(&space, own, number);
-        let (others, clients) = (vec![address(number % 3 + 1)], [1, 2, 3].map(|n| address(n).into()).to_vec());
+        let others = vec![address(number % 3 + 1)];
+        let clients = [1, 2, 3].map(|n| address(n).into()).to_vec();
         let table = Table { address: dns, stand_ins: Some(StandIns { own, others, clients }) };
         let node = Node { server: serve(&space, dns, number), space, table };
         node.nft(&node.table.to_script(false));

@@ -172,7 +172,8 @@ impl Reader<'_> {
     }
 
     fn ranges(&mut self) -> Ranges {
-        let (new, old) = (self.nginx("allowlist-source-range", ranges), self.nginx("whitelist-source-range", ranges));
+        let new = self.nginx("allowlist-source-range", ranges);
+        let old = self.nginx("whitelist-source-range", ranges);
         Ranges { allowed: new.or(old), denied: self.nginx("denylist-source-range", ranges).unwrap_or_default() }
     }
 

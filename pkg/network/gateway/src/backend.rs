@@ -128,7 +128,9 @@ pub struct BackendPort {
 /// Returns the ready endpoints of a port, or those that still serve while they stop if none is ready.
 pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<EndpointSlice>]) -> Endpoints {
     let Some(service_port) = wanted.port.find(service) else { return Endpoints::default() };
-    let (mut ready, mut serving, mut nodes) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
+    let mut ready = BTreeSet::new();
+    let mut serving = BTreeSet::new();
+    let mut nodes = BTreeMap::new();
     for slice in slices {
         let number = slice.ports.iter().find(|candidate| candidate.name == service_port.name).and_then(|p| p.port);
         let Some(number) = number else { continue };

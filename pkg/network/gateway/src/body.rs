@@ -108,7 +108,8 @@ pub struct RequestBody(Arc<Mutex<Source>>);
 impl RequestBody {
     /// `silence` is how long the client may send nothing.
     pub fn new(incoming: Incoming, size_limit: Option<u64>, silence: Option<Duration>) -> Self {
-        let (allowance, silence) = (size_limit.unwrap_or(u64::MAX), Silence::new(silence));
+        let allowance = size_limit.unwrap_or(u64::MAX);
+        let silence = Silence::new(silence);
         Self(Arc::new(Mutex::new(Source { allowance, silence, ..Source::new(Input::Client(incoming)) })))
     }
 
@@ -130,7 +131,8 @@ impl RequestBody {
                 let source = self.0.lock();
                 source.taken_at.zip(if source.is_sent { read } else { send }).map(|(at, limit)| at.max(started) + limit)
             };
-            let (now, next) = (Instant::now(), Instant::now() + shortest);
+            let now = Instant::now();
+            let next = Instant::now() + shortest;
             if due.is_some_and(|due| due <= now) {
                 return;
             }
@@ -141,7 +143,8 @@ impl RequestBody {
     /// Returns a second body with the same contents, which arrive when this one is read.
     pub fn copied(&self) -> Self {
         let (sender, frames) = mpsc::channel(COPY_LAG_MAX);
-        let (is_over, size) = (self.is_end_stream(), self.size_hint());
+        let is_over = self.is_end_stream();
+        let size = self.size_hint();
         self.0.lock().copies.push(sender);
         Self(Arc::new(Mutex::new(Source::new(Input::Copy { frames, size, is_over }))))
     }

@@ -29,7 +29,8 @@ pub struct ServerNames {
 
 impl Default for ServerNames {
     fn default() -> Self {
-        let (listeners, ingresses) = (ByHost::with_long_wildcards(), ByHost::with_short_wildcards());
+        let listeners = ByHost::with_long_wildcards();
+        let ingresses = ByHost::with_short_wildcards();
         Self { listeners, ingresses, fallback: None }
     }
 }

@@ -32,7 +32,8 @@ impl OwnClasses {
             class.metadata.annotations.get(DEFAULT_CLASS).is_some_and(|value| value == "true")
         };
         let default = classes.iter().filter(is_default).max_by(|a, b| {
-            let (a, b) = (&a.metadata, &b.metadata);
+            let a = &a.metadata;
+            let b = &b.metadata;
             a.creation_timestamp.cmp(&b.creation_timestamp).then_with(|| b.name.cmp(&a.name))
         });
         Self {

@@ -78,7 +78,8 @@ mod tests {
             }
             hosts
         };
-        let (short, long) = (fill(ByHost::with_short_wildcards()), fill(ByHost::with_long_wildcards()));
+        let short = fill(ByHost::with_short_wildcards());
+        let long = fill(ByHost::with_long_wildcards());
         let cases: [(&str, &[&str], &[&str]); 4] = [
             ("a.example", &["A.example", "*.example", ""], &["A.example", "*.example", ""]),
             ("a.b.example", &["*.b.example", ""], &["*.b.example", "*.example", ""]),

@@ -124,7 +124,8 @@ pub async fn remove_classes(client: &Client) -> Result<(), kube::Error> {
 async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) -> Result<(), Error> {
     let tasks = Tasks { own: Shutdown::new(), parent: shutdown.clone() };
     let patches = start_writers(&config, &tasks.own);
-    let (node, pod_ranges) = (config.node.clone(), config.pod_ranges.clone());
+    let node = config.node.clone();
+    let pod_ranges = config.pod_ranges.clone();
     let identity = dialer::Identity { node, pod_ranges, ..Default::default() };
     let proxy = Arc::new(Proxy::new(
         config.peers.clone(),
@@ -158,9 +159,11 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
 
 /// Starts the tasks that write to the API. Returns where the statuses of the Gateway API go.
 fn start_writers(config: &Config, shutdown: &Shutdown) -> watch::Sender<Patches> {
-    let (client, stop) = (config.informers.client().clone(), shutdown.clone());
+    let client = config.informers.client().clone();
+    let stop = shutdown.clone();
     shutdown.spawn(async move { stop.race(writes::insist("the IngressClass", || class::create_class(&client))).await });
-    let (informers, virtual_address) = (config.informers.clone(), config.virtual_address);
+    let informers = config.informers.clone();
+    let virtual_address = config.virtual_address;
     supervise("ingress status", shutdown, move || status::run(informers.clone(), virtual_address));
     let (patches, wanted) = watch::channel(Patches::default());
     let client = config.informers.client().clone();

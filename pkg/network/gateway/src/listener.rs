@@ -182,9 +182,12 @@ impl Server {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (proxy, active) = (self.proxy.clone(), activity.clone());
+        let proxy = self.proxy.clone();
+        let active = activity.clone();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let (proxy, origin, mut running) = (proxy.clone(), origin.clone(), active.begin());
+            let proxy = proxy.clone();
+            let origin = origin.clone();
+            let mut running = active.begin();
             async move {
                 let response = proxy.handle(request, &origin).await;
                 // The applications at both ends decide how long these streams may pause.

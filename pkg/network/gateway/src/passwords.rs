@@ -106,7 +106,8 @@ fn md5_crypt(password: &[u8], variant: &str, salt: &str) -> String {
     const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let md5 = |parts: &[&[u8]]| md5::compute(parts.concat()).0;
     let mut hash = format!("${variant}${salt}$");
-    let (magic, salt) = (format!("${variant}$"), salt.as_bytes());
+    let magic = format!("${variant}$");
+    let salt = salt.as_bytes();
     let filler: Vec<u8> = md5(&[password, salt, password]).into_iter().cycle().take(password.len()).collect();
     let lengths = std::iter::successors(Some(password.len()), |length| Some(length >> 1)).take_while(|left| *left > 0);
     let bits: Vec<u8> = lengths.map(|length| if length & 1 == 1 { 0 } else { password[0] }).collect();

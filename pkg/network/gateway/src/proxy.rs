@@ -215,10 +215,13 @@ impl Proxy {
     /// Sends a request to an endpoint, and to another if the first cannot have processed it.
     async fn forward(&self, backend: &Backend, parts: Parts, body: RequestBody, rule: &Rule) -> Outcome {
         backend.refresh().await;
-        let (limit, limits) = (rule.attempt_limit.unwrap_or(RESPONSE_LIMIT), rule.limits);
-        let (first, may_repeat) = (backend.next(), parts.method.is_idempotent());
+        let limit = rule.attempt_limit.unwrap_or(RESPONSE_LIMIT);
+        let limits = rule.limits;
+        let first = backend.next();
+        let may_repeat = parts.method.is_idempotent();
         let mut outcome = Refusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");
-        let (mut tried, mut unreachable) = (Vec::new(), self.peers.subscribe());
+        let mut tried = Vec::new();
+        let mut unreachable = self.peers.subscribe();
         while tried.len() < ATTEMPTS_MAX {
             // Read each time: a pod that has just gone is not tried again.
             let endpoints = backend.endpoints();
@@ -264,7 +267,8 @@ impl Proxy {
             if part_of(*of).is_none_or(|place| place >= *wanted) {
                 continue;
             }
-            let (transport, shutdown) = (self.transport.clone(), self.shutdown.clone());
+            let transport = self.transport.clone();
+            let shutdown = self.shutdown.clone();
             let request = Request::from_parts(parts.clone(), body.copied());
             self.shutdown.spawn(async move {
                 let sending = async {
@@ -297,7 +301,8 @@ impl Proxy {
         let shutdown = self.shutdown.clone();
         self.shutdown.spawn(async move {
             let Ok((client, backend)) = tokio::try_join!(client, backend) else { return };
-            let (mut client, mut backend) = (TokioIo::new(client), TokioIo::new(backend));
+            let mut client = TokioIo::new(client);
+            let mut backend = TokioIo::new(backend);
             shutdown.race(tokio::io::copy_bidirectional(&mut client, &mut backend)).await;
         });
         Ok(response)

@@ -100,7 +100,8 @@ impl Routes {
         {
             return Err(Refusal(StatusCode::MISDIRECTED_REQUEST, "this connection is for other hosts"));
         }
-        let (find, path) = (|path: &str| port?.find(host, path, request), request.uri().path());
+        let find = |path: &str| port?.find(host, path, request);
+        let path = request.uri().path();
         let found = find(path).ok_or(Refusal(StatusCode::NOT_FOUND, "no route matches this host and path"))?;
         // Otherwise `/public/..%2Fadmin` would pass the guard of `/admin`.
         let is_same = |reading: &String| find(reading).is_some_and(|other| Arc::ptr_eq(&other.rule, &found.rule));

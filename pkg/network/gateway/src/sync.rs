@@ -71,8 +71,10 @@ impl Sync {
         patches: watch::Sender<Patches>,
         recorder: client::Recorder,
     ) -> Result<Self, pki::Error> {
-        let (informers, cluster_domain) = (config.informers.clone(), config.cluster_domain.clone());
-        let (ingresses, classes) = (informers.get::<Ingress>(Scope::all()), informers.get(Scope::all()));
+        let informers = config.informers.clone();
+        let cluster_domain = config.cluster_domain.clone();
+        let ingresses = informers.get::<Ingress>(Scope::all());
+        let classes = informers.get(Scope::all());
         let pending = Arc::new(Pending::default());
         // The first update replaces the routes in any case.
         pending.add(|changes| changes.routes = true);
@@ -164,7 +166,8 @@ impl Sync {
             self.sources = Some(tokio::join!(sources, servers.synced()).0);
             self.proxy.identity.servers.get_or_init(|| servers.store());
         }
-        let (mut routes, mut sites) = (HashMap::new(), BTreeMap::new());
+        let mut routes = HashMap::new();
+        let mut sites = BTreeMap::new();
         self.backends.begin();
         self.certificates.begin();
         self.prepared.begin();
@@ -209,7 +212,8 @@ impl Sync {
         for site in [http, https] {
             routes.entry(site).or_default().ingresses = Some(table.clone());
         }
-        let (hosts, fallback) = (find_tls_hosts(ingresses), self.self_signed.clone());
+        let hosts = find_tls_hosts(ingresses);
+        let fallback = self.self_signed.clone();
         let find = |secret: &ObjectKey| sources.secrets.get_key(secret);
         let names = ServerNames::of_ingresses(&hosts, fallback, &mut self.certificates, find);
         sites.extend([(http, None), (https, Some(names))]);
@@ -222,12 +226,14 @@ impl Sync {
 
     /// Plans the Gateways beside the Ingresses, which have `sites`.
     fn plan<'a>(&mut self, snapshot: &'a Snapshot, sites: &BTreeMap<Site, Option<ServerNames>>) -> Plan<'a> {
-        let (sources, addresses) = (self.sources.as_ref(), self.gateway_api.addresses());
+        let sources = self.sources.as_ref();
+        let addresses = self.gateway_api.addresses();
         let of_ingresses = sites
             .iter()
             .map(|(site, names)| (site.port, PortUse { is_tls: Some(names.is_some()), owner: "Ingresses".to_owned() }));
         let of_services = |at| sources.map(|sources| sources.service_ports(at)).unwrap_or_default();
-        let (mut used_ports, node_ports) = (of_services(&addresses.nodes), of_services(&BTreeSet::new()));
+        let mut used_ports = of_services(&addresses.nodes);
+        let node_ports = of_services(&BTreeSet::new());
         used_ports.extend(of_ingresses);
         let certificates = &mut self.certificates;
         let gateway_api = &self.gateway_api;

@@ -17,7 +17,8 @@ pub const AMBIGUOUS_PATH: Refusal = Refusal(StatusCode::BAD_REQUEST, "a backend 
 /// The host that a client asks for: in HTTP/2 and requests to proxies it is a part of the target.
 pub fn host_of<B>(request: &Request<B>) -> Result<Option<HeaderValue>, Refusal> {
     let mut headers = request.headers().get_all(HOST).iter();
-    let (header, second) = (headers.next(), headers.next());
+    let header = headers.next();
+    let second = headers.next();
     if second.is_some() || header.is_some_and(|header| !is_host(header.as_bytes())) {
         return Err(BAD_HOST);
     }
@@ -67,7 +68,8 @@ pub fn normalize(uri: &mut Uri) -> Result<(), Refusal> {
 }
 
 fn without_dots<'a>(segments: impl Iterator<Item = &'a str>) -> String {
-    let (mut kept, mut ends_with_dots) = (Vec::new(), false);
+    let mut kept = Vec::new();
+    let mut ends_with_dots = false;
     for segment in segments {
         ends_with_dots = matches!(segment, "." | "..");
         match segment {

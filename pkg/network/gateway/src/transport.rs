@@ -70,7 +70,8 @@ where
 
 impl Transport {
     pub fn new(dialer: Dialer) -> Self {
-        let (http1, http2) = (http1_client(dialer.clone()), Http2Pool::new(dialer.clone()));
+        let http1 = http1_client(dialer.clone());
+        let http2 = Http2Pool::new(dialer.clone());
         Self { dialer, http1, https: OnceLock::new(), outside: OnceLock::new(), http2 }
     }
 

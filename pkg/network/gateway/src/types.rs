@@ -163,7 +163,9 @@ impl From<BTreeMap<String, String>> for SecretData {
         let decode = |text: &String| STANDARD.decode(text).unwrap_or_default();
         let text = |bytes| String::from_utf8(bytes).unwrap_or_default();
         let mut take = |key: &str| encoded.remove(key).as_ref().map(decode).unwrap_or_default();
-        let (certificate, key, auth) = (ByteString(take("tls.crt")), ByteString(take("tls.key")), text(take("auth")));
+        let certificate = ByteString(take("tls.crt"));
+        let key = ByteString(take("tls.key"));
+        let auth = text(take("auth"));
         let short = encoded.into_iter().filter(|(_, value)| value.len() <= HASH_MAX);
         let hashes = short.map(|(user, value)| (user, text(decode(&value)).trim().to_owned()));
         let hashes = hashes.filter(|(_, hash)| hash.starts_with('$') || hash.starts_with("{SHA}")).collect();

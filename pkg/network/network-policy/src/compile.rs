@@ -146,7 +146,8 @@ impl Compiler {
             return None;
         }
         let names: Vec<&str> = policies.iter().map(|policy| policy.name.as_str()).collect();
-        let (kind, of) = (tier.as_str(), direction.as_str());
+        let kind = tier.as_str();
+        let of = direction.as_str();
         let number = self.names.number(&format!("{kind} {of} {}", names.join(",")));
         let name = format!("{kind}-{number}-{of}");
         if !compiled.contents.chains.contains_key(&name) {

@@ -95,7 +95,8 @@ pub fn matches(selector: &LabelSelector, labels: &Labels) -> bool {
 impl Policy {
     /// Reads a policy. The API server has checked it, so errors come only from a newer server.
     pub fn read(policy: &NetworkPolicy) -> Result<Self, SelectorError> {
-        let (spec, namespace) = (&policy.spec, &policy.metadata.namespace);
+        let spec = &policy.spec;
+        let namespace = &policy.metadata.namespace;
         let restricts = |direction: &str| spec.policy_types.iter().any(|kind| kind == direction);
         let rules = |rules: &[PolicyRule]| rules.iter().map(|one| rule(namespace, one)).collect::<Result<Vec<_>, _>>();
         Ok(Self {

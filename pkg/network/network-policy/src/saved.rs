@@ -24,7 +24,8 @@ pub struct Saved {
 
 /// Writes the file so that a power cut leaves the old or the new contents.
 pub async fn write(path: &Path, saved: &Saved) -> io::Result<()> {
-    let (path, bytes) = (path.to_owned(), serde_json::to_vec(saved)?);
+    let path = path.to_owned();
+    let bytes = serde_json::to_vec(saved)?;
     tokio::task::spawn_blocking(move || durable::write_private(&path, &bytes)).await?.map_err(io::Error::other)
 }
 

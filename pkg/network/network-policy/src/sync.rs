@@ -103,7 +103,8 @@ impl Enforcer {
             restored.insert(pod.metadata.uid.clone());
             state.set_listed(&pod.metadata.uid.clone(), Some(Arc::new(pod)));
         }
-        let (gate, file) = (config.gate.clone(), config.file.clone());
+        let gate = config.gate.clone();
+        let file = config.file.clone();
         let mut enforcer = Self {
             state,
             gate,
@@ -157,7 +158,8 @@ impl Enforcer {
 
     fn change_peers(&mut self, event: &Event, peers: &Peers) {
         self.must_save = true;
-        let (pods, namespaces) = (peers.pods.informer.store(), peers.namespaces.informer.store());
+        let pods = peers.pods.informer.store();
+        let namespaces = peers.namespaces.informer.store();
         match event {
             Event::Peers => {
                 for namespace in namespaces.list() {

@@ -54,7 +54,8 @@ impl Table {
 
     /// Returns the script with all changes since the last call, or `None` if there are none.
     pub fn take_script(&mut self, objects: &Objects) -> Option<String> {
-        let (mut old, mut new) = (Contents::default(), Contents::default());
+        let mut old = Contents::default();
+        let mut new = Contents::default();
         if std::mem::take(&mut self.must_compile) {
             let compiled = self.compiler.compile(&objects.isolated(self.family));
             if !compiled.members.keys().eq(self.compiled.members.keys()) {
@@ -93,7 +94,9 @@ pub fn name(family: Family) -> String {
 /// The fixed part of a table. A pod can always reach itself, and every connection between a pod and its own node is allowed,
 /// except to `dns` and from the gateway: they stand for pods, although they run on the node.
 fn base(family: Family, dns: Option<SocketAddr>) -> String {
-    let (table, ip, address) = (name(family), nft::prefix(family), nft::address_type(family));
+    let table = name(family);
+    let ip = nft::prefix(family);
+    let address = nft::address_type(family);
     let judged = dns.map(|dns| format!("\n        ct original {ip} daddr {} accept", dns.ip())).unwrap_or_default();
     let dns = dns.map(|dns| dns_chains(ip, dns)).unwrap_or_default();
     let mark = nft::GATEWAY_MARK;
@@ -130,7 +133,8 @@ fn base(family: Family, dns: Option<SocketAddr>) -> String {
 /// Judges queries before their translation, so that it does not matter which node answers them. The server's own port is
 /// no way around that.
 fn dns_chains(ip: &str, dns: SocketAddr) -> String {
-    let (address, port) = (dns.ip(), dns.port());
+    let address = dns.ip();
+    let port = dns.port();
     format!(
         r"    chain egress-to-dns {{
         type filter hook prerouting priority -120; policy accept;

@@ -93,7 +93,8 @@ impl Kernel {
 
     /// Runs all steps, even after one fails: a bad peer must not make the others unreachable.
     pub async fn apply(&self, end: &End, steps: &[Step]) -> Result<(), Error> {
-        let (mut failed, mut first) = (0, None);
+        let mut failed = 0;
+        let mut first = None;
         for step in steps {
             if let Err(error) = self.take(end.device.unwrap_or_default(), step).await {
                 failed += 1;

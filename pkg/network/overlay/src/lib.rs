@@ -172,7 +172,8 @@ pub async fn pod_mtu(
     backend: Backend,
     families: impl Iterator<Item = Family>,
 ) -> Result<Option<u32>, Error> {
-    let (mut limits, mut failure) = (Vec::new(), None);
+    let mut limits = Vec::new();
+    let mut failure = None;
     for family in families {
         match async { find_uplink(&Netlink::open()?, uplink, family).await }.await {
             Ok(found) => limits.extend(found.map(|(link, _)| link.mtu.saturating_sub(backend.overhead(family)))),

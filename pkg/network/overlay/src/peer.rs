@@ -153,7 +153,8 @@ pub fn peers_of(nodes: &[impl AsRef<Node>], own: &Node, address: IpAddr, backend
     others.retain(|node| node.metadata.name != own.metadata.name);
     others.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let family = address.family();
-    let (mut peers, mut problems): (Vec<Peer>, Vec<String>) = (Vec::new(), Vec::new());
+    let mut peers: Vec<Peer> = Vec::new();
+    let mut problems: Vec<String> = Vec::new();
     for node in others {
         let name = &node.metadata.name;
         match peer_of(node, backend, family) {

@@ -116,7 +116,9 @@ impl Overlay {
         // If the node's own object or its ranges are missing for a moment, its routes stay.
         let Some(own) = self.nodes.get("", &self.config.node_name) else { return Ok(()) };
         let ranges: Vec<IpNet> = own.ranges().collect();
-        let (mut ends, mut problems, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
+        let mut ends = Vec::new();
+        let mut problems = Vec::new();
+        let mut outcome = Ok(());
         for range in &ranges {
             match self.sync_range(&own, *range, &mut ends, &mut problems).await {
                 // The pods still have the other family. A new address triggers the next sync.

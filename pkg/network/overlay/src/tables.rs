@@ -51,7 +51,8 @@ impl Tables {
     /// Tables that send everything directly to the nodes' addresses. `links` maps each address to the link on which it
     /// is a neighbour. Nodes without such a link are returned as problems.
     pub fn of_host_gateway(peers: &[Peer], links: &BTreeMap<IpAddr, u32>) -> (Self, Vec<String>) {
-        let (mut tables, mut problems) = (Self::default(), Vec::new());
+        let mut tables = Self::default();
+        let mut problems = Vec::new();
         for Peer { range, address, .. } in peers {
             let Some(link) = links.get(address) else {
                 problems.push(format!(

@@ -125,7 +125,8 @@ impl Server {
     }
 
     async fn answer(&self, request: Request<Body>) -> Response<StreamBody<Stream>> {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let query = request.uri().query().unwrap_or_default().to_owned();
         let body = request.into_body().collect().await.unwrap().to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -159,7 +160,8 @@ impl Server {
     fn watch(&self, query: &str) -> Stream {
         let version = query.split('&').find_map(|part| part.strip_prefix("resourceVersion=")).unwrap();
         let from: usize = version.parse().unwrap();
-        let (state, grown) = (self.state.clone(), self.grown.subscribe());
+        let state = self.state.clone();
+        let grown = self.grown.subscribe();
         stream::unfold((from, state, grown), |(next, state, mut grown)| async move {
             grown.wait_for(|length| *length > next).await.ok()?;
             let line = state.lock().unwrap().told[next].clone();

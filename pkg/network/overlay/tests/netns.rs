@@ -58,7 +58,8 @@ fn in_range(family: Family, node: u8, number: u8) -> IpAddr {
 
 impl Node {
     fn new(switch: &Space, number: u8) -> Self {
-        let (space, pod) = (Space::new(&format!("n{number}")), Space::new(&format!("p{number}")));
+        let space = Space::new(&format!("n{number}"));
+        let pod = Space::new(&format!("p{number}"));
         switch.ip(&format!("link add to-{number} type veth peer name eth0 netns {}", space.0));
         switch.ip(&format!("link set to-{number} master br0 up"));
         space.ip("link set eth0 up");
@@ -68,7 +69,8 @@ impl Node {
         for (family, shared, forwarding) in
             [(Family::V4, 24, "ipv4/ip_forward"), (Family::V6, 64, "ipv6/conf/all/forwarding")]
         {
-            let (gateway, length) = (in_range(family, number, 1), range(family, number).prefix_len());
+            let gateway = in_range(family, number, 1);
+            let length = range(family, number).prefix_len();
             space.block_on(async || std::fs::write(format!("/proc/sys/net/{forwarding}"), "1").unwrap());
             space.ip(&format!("addr add {}/{shared} dev eth0", machine(family, number)));
             space.ip(&format!("addr add {gateway}/{length} dev cni0"));
@@ -174,9 +176,11 @@ fn a_peer_that_moves_is_followed_and_what_others_made_stays() {
         return;
     }
     let switch = switch();
-    let (a, b) = (Node::new(&switch, 1), Node::new(&switch, 2));
+    let a = Node::new(&switch, 1);
+    let b = Node::new(&switch, 2);
     for (family, foreign) in [(Family::V4, "203.0.113.0/24"), (Family::V6, "2001:db8:7::/48")] {
-        let (b_pod, moved) = (in_range(family, 2, 2), machine(family, 20));
+        let b_pod = in_range(family, 2, 2);
+        let moved = machine(family, 20);
         a.space.ip(&format!("route add {foreign} via {}", machine(family, 2)));
         a.sync(Vxlan, family, &[b.peer(Vxlan, family)]);
         b.sync(Vxlan, family, &[a.peer(Vxlan, family)]);

@@ -171,7 +171,8 @@ impl<'a> Port<'a> {
         let mut rules = Vec::new();
         // Replies to clients that are not pods must return through this node.
         for address in &self.port.cluster_ips {
-            let (ip, cidr) = (self.ip, self.cluster_cidr);
+            let ip = self.ip;
+            let cidr = self.cluster_cidr;
             rules.push(format!("{ip} daddr {address} {ip} saddr != {cidr} jump mark-for-masquerade"));
         }
         match self.port.affinity {
@@ -191,7 +192,9 @@ impl<'a> Port<'a> {
             // Writing to a String cannot fail.
             let _ = write!(map, "{comma}{number} : {} . {}", target.address, target.port);
         }
-        let (protocol, ip, count) = (self.port.protocol.as_str(), self.ip, targets.len());
+        let protocol = self.port.protocol.as_str();
+        let ip = self.ip;
+        let count = targets.len();
         vec![format!("meta l4proto {protocol} dnat {ip} to numgen random mod {count} map {{ {map} }}")]
     }
 
@@ -206,7 +209,8 @@ impl<'a> Port<'a> {
         let mut stays = Vec::new();
         for target in targets {
             let of = format!("{}-{}__{}", self.name, target.address, target.port).replace(':', "_");
-            let (chain, set) = (format!("endpoint-{of}"), format!("affinity-{of}"));
+            let chain = format!("endpoint-{of}");
+            let set = format!("affinity-{of}");
             let address = nft::address_type(self.cluster_cidr.family());
             self.out.sets.insert(set.clone(), format!("type {address}; flags dynamic,timeout; timeout {seconds}s;"));
             let rules = vec![format!("update @{set} {{ {} saddr }}", self.ip), self.translate_to(target)];

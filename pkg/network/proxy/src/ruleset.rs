@@ -54,7 +54,8 @@ impl Map {
     }
 
     fn declaration(self, family: Family) -> String {
-        let (name, address) = (self.name(), nft::address_type(family));
+        let name = self.name();
+        let address = nft::address_type(family);
         match self {
             Self::ServiceIps | Self::UnusableServiceIps => {
                 format!("map {name} {{ type {address} . inet_proto . inet_service : verdict; }}")
@@ -90,7 +91,8 @@ pub fn to_script(ruleset: &Ruleset, cluster_cidr: IpNet) -> String {
 /// publishes, and of the loopback addresses they take only 127.0.0.1.
 fn base(cluster_cidr: IpNet) -> String {
     let family = cluster_cidr.family();
-    let (table, ip) = (table(family), nft::prefix(family));
+    let table = table(family);
+    let ip = nft::prefix(family);
     let maps: String = Map::ALL.iter().map(|map| format!("    {}\n", map.declaration(family))).collect();
     let (own, refuse, guard) = match family {
         Family::V4 => ("fib daddr type local", "reject", nft::LOOPBACK_GUARD),

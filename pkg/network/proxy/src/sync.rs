@@ -39,7 +39,8 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let services = config.informers.get::<Service>(Scope::all());
     let slices = config.informers.get::<EndpointSlice>(Scope::all());
     let nodes = config.informers.get::<Node>(Scope::object("", &config.node_name));
-    let (mut service_changes, mut slice_changes) = (services.subscribe(), slices.subscribe());
+    let mut service_changes = services.subscribe();
+    let mut slice_changes = slices.subscribe();
     let mut node_changes = nodes.subscribe();
     let guard = config.cluster_cidr.get(Family::V4).map(|_| loopback::GUARD.to_owned());
     let tables = nft::Watch::open(config.cluster_cidr.families().map(ruleset::table).chain(guard))?;

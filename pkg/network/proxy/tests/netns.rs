@@ -140,7 +140,8 @@ impl Space {
 
     /// Answers every connection with the server's name and the client's address until the test ends.
     fn serve(&self, name: &'static str) {
-        let (net, listener) = (self.net, self.within(|| TcpListener::bind("[::]:8080").unwrap()));
+        let net = self.net;
+        let listener = self.within(|| TcpListener::bind("[::]:8080").unwrap());
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let peer = net.shown(stream.peer_addr().unwrap().ip());
@@ -341,8 +342,8 @@ fn other_nodes(net: Net) {
     let port = |targets: &[&str]| net.port(targets);
     let node = Space::new(net, "here");
     let other = Space::beside(&node, "there", "192.0.2.2", "192.0.2.1");
-    let (a, c) =
-        (Space::beside(&node, "x", "10.98.0.2", "10.98.0.1"), Space::beside(&other, "z", "10.98.1.2", "10.98.1.1"));
+    let a = Space::beside(&node, "x", "10.98.0.2", "10.98.0.1");
+    let c = Space::beside(&other, "z", "10.98.1.2", "10.98.1.1");
     let outside = Space::beside(&node, "world", "172.21.0.2", "172.21.0.1");
     node.ip("route add 10.98.1.0/24 via 192.0.2.2 dev to-there onlink");
     other.ip("route add 10.98.0.0/24 via 192.0.2.1");
@@ -382,7 +383,8 @@ fn sctp(net: Net) {
         let family = if net.0 == Family::V4 { AddressFamily::INET } else { AddressFamily::INET6 };
         UdpSocket::from(rustix::net::socket(family, SocketType::RAW, Some(ipproto::SCTP)).unwrap())
     };
-    let (server, client) = (a.within(socket), outside.within(socket));
+    let server = a.within(socket);
+    let client = outside.within(socket);
     server.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     client.send_to(&sctp_init(4711, 30080), (net.address("172.21.0.1"), 0)).unwrap();
     let mut packet = [0; 100];

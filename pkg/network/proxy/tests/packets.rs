@@ -53,7 +53,8 @@ fn behind(node: &Space, network: u8, number: u8) -> Space {
     node.ip_lines(&format!("link add {link} type veth peer name eth0 netns {}\nlink set {link} up\n", space.0));
     space.ip_lines("link set eth0 up\n");
     for family in Family::BOTH {
-        let (own, gateway) = (address(family, network, number), address(family, network, 1));
+        let own = address(family, network, number);
+        let gateway = address(family, network, 1);
         node.ip_lines(&format!("addr add {gateway} dev {link}\nroute add {own} dev {link}\n"));
         space.ip_lines(&format!(
             "addr add {own} dev eth0\nroute add {gateway} dev eth0\nroute add default via {gateway}\n"
@@ -183,7 +184,8 @@ impl Sample {
 
     /// The specification, read plainly. `client` is the network of the client's address.
     fn end(&self, way: Way, client: u8, is_node: bool) -> End {
-        let (everywhere, here) = (self.usable(2..6), self.usable(2..4));
+        let everywhere = self.usable(2..6);
+        let here = self.usable(2..4);
         let is_outside = client == OUTSIDE && !is_node;
         let only_here = match way {
             Way::ClusterIp => self.internal_local,
@@ -219,7 +221,8 @@ async fn surprises(sample: &Sample, family: Family, client: u8, is_node: bool) -
     let dropped: Vec<_> = Way::ALL.into_iter().filter(is_dropped).map(start).collect();
     let others: Vec<_> = Way::ALL.repeat(3).into_iter().filter(|way| !is_dropped(way)).map(start).collect();
     for (way, asked) in others {
-        let (end, expected) = (asked.await.unwrap(), sample.end(way, client, is_node));
+        let end = asked.await.unwrap();
+        let expected = sample.end(way, client, is_node);
         let is_good = match (&end, &expected) {
             (End::At(one), End::At(all)) => one.is_subset(all),
             _ => end == expected,
@@ -255,7 +258,8 @@ fn connections_end_where_the_api_leads_them() {
     (2..).zip(&pods).for_each(|(number, pod)| serve(pod, number, &servers));
     let outside = behind(&node, OUTSIDE, 2);
     for family in Family::BOTH {
-        let (own, gateway) = (address(family, OUTSIDE, 1), address(family, OUTSIDE, 2));
+        let own = address(family, OUTSIDE, 1);
+        let gateway = address(family, OUTSIDE, 2);
         node.ip_lines(&format!("route add default via {gateway} dev {OUTSIDE}-2 onlink src {own}\n"));
     }
 

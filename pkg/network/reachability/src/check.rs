@@ -47,14 +47,16 @@ pub async fn run(config: Config) -> Result<(), Error> {
 async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<(), Error> {
     let nodes = config.informers.get::<Node>(Scope::all());
     let servers = config.informers.get::<EndpointSlice>(Scope::object("default", "kubernetes"));
-    let (mut node_changes, mut server_changes) = (nodes.subscribe(), servers.subscribe());
+    let mut node_changes = nodes.subscribe();
+    let mut server_changes = servers.subscribe();
     let mut detector = Detector::new(verdicts.borrow().clone(), rand::random::<u16>().into());
     let mut silence = Silence::new(&verdicts.borrow());
     let mut pinger = Pinger::new(Bursts::ToDoubtful);
     let mut lossy = Vec::new();
     let mut asked = pinger.ask(detector.begin_round())?;
     publish(&detector, &lossy, &config.peers, verdicts);
-    let (mut due, mut has_news) = (Instant::now() + ROUND, false);
+    let mut due = Instant::now() + ROUND;
+    let mut has_news = false;
     loop {
         tokio::select! {
             Some(change) = node_changes.next() => has_news |= Node::differs(&change),

@@ -59,7 +59,8 @@ impl Peer {
         let agrees = has_answered == (self.verdict.state == State::Reachable);
         self.doubts = if agrees { 0 } else { self.doubts + 1 };
         let Verdict { machine, state } = &mut self.verdict;
-        let (node, addresses) = (machine.node.as_deref(), &machine.addresses);
+        let node = machine.node.as_deref();
+        let addresses = &machine.addresses;
         *state = match state {
             State::Unknown if has_answered => State::Reachable,
             State::Reachable if self.doubts >= MISSES => {

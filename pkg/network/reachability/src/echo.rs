@@ -56,7 +56,8 @@ impl Echo {
 
     /// Adds the answers since the last call, with their rounds. Returns false if other ICMP messages may have displaced some.
     pub fn collect(&self, answers: &mut Vec<(IpAddr, u16)>) -> bool {
-        let (mut packet, mut taken) = ([0; 128], 0);
+        let mut packet = [0; 128];
+        let mut taken = 0;
         while taken < 4 * self.capacity
             && let Ok((read, length, source)) = net::recvfrom(&self.socket, &mut packet[..], RecvFlags::TRUNC)
         {
@@ -98,8 +99,10 @@ mod tests {
         }
         netns::Space::new("echo").within(|| {
             for (family, address) in [(Family::V4, "127.0.0.1"), (Family::V6, "::1")] {
-                let (ours, other) = (Echo::open(family).unwrap(), Echo::open(family).unwrap());
-                let (address, mut answered) = (address.parse().unwrap(), Vec::new());
+                let ours = Echo::open(family).unwrap();
+                let other = Echo::open(family).unwrap();
+                let address = address.parse().unwrap();
+                let mut answered = Vec::new();
                 assert!(other.ask(address, 7) && ours.collect(&mut answered) && answered.is_empty());
                 assert!(ours.ask(address, 7) && ours.collect(&mut answered) && answered == [(address, 7)]);
                 assert!((0..2000).all(|_| other.ask(address, 7)));

@@ -188,7 +188,8 @@ pub(crate) mod tests {
     /// number of pings, and who answered.
     pub fn play(meter: &mut Meter, random: &mut StdRng, loss: impl Fn(IpAddr) -> f64) -> (usize, HashSet<IpAddr>) {
         let (round, pings) = meter.begin_round(meter.links.keys().copied().collect());
-        let (mut sent, mut answered) = (0, HashSet::new());
+        let mut sent = 0;
+        let mut answered = HashSet::new();
         for address in pings.into_iter().flat_map(|(address, count)| std::iter::repeat_n(address, count.into())) {
             meter.sent(address);
             sent += 1;

@@ -43,7 +43,8 @@ impl Pinger {
 
     /// Returns the addresses that answered, or `None` if this machine may have lost answers.
     pub fn collect(&mut self) -> Option<HashSet<IpAddr>> {
-        let (mut answers, mut is_complete) = (Vec::new(), true);
+        let mut answers = Vec::new();
+        let mut is_complete = true;
         for echo in self.sockets.values() {
             is_complete &= echo.collect(&mut answers);
         }

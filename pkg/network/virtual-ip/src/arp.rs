@@ -39,7 +39,8 @@ pub fn answer(own: Mac, address: Ipv4Addr, to: (Mac, Ipv4Addr)) -> Frame {
 fn frame(to: Mac, operation: u8, sender: (Mac, Ipv4Addr), target: (Mac, Ipv4Addr)) -> Frame {
     let mut frame = [0; LENGTH];
     let operation = [0, operation];
-    let (sender_address, target_address) = (sender.1.octets(), target.1.octets());
+    let sender_address = sender.1.octets();
+    let target_address = target.1.octets();
     let parts: [&[u8]; 9] = [
         &to.0,
         &sender.0.0,
@@ -67,7 +68,8 @@ pub fn read(frame: &[u8]) -> Option<Heard> {
         return None;
     }
     let address = |at: usize| Ipv4Addr::from([frame[at], frame[at + 1], frame[at + 2], frame[at + 3]]);
-    let (sender, target) = (address(28), address(38));
+    let sender = address(28);
+    let target = address(38);
     Some(Heard {
         by: Mac::from_bytes(&frame[22..28])?,
         sender: (!sender.is_unspecified()).then_some(sender.into()),
@@ -88,7 +90,10 @@ mod tests {
     fn frames_are_as_in_the_standard() {
         let hex = |frame: &Frame| frame.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let [request, reply] = announcements(OWN, VIRTUAL);
-        let (own, other, broadcast, none) = ("020000000001", "020000000002", "ffffffffffff", "000000000000");
+        let own = "020000000001";
+        let other = "020000000002";
+        let broadcast = "ffffffffffff";
+        let none = "000000000000";
         let head = "08060001080006040001";
         let reply_head = "08060001080006040002";
         for (frame, expected) in [

@@ -203,7 +203,8 @@ mod tests {
     #[test]
     fn a_sound_server_relieves_a_lossy_one_for_good() {
         for seed in 0..20 {
-            let (mut link, loss) = (Link::new(), |ends: [usize; 2]| if ends.contains(&0) { 0.3 } else { 0.0 });
+            let mut link = Link::new();
+            let loss = |ends: [usize; 2]| if ends.contains(&0) { 0.3 } else { 0.0 };
             link.set_standings([Standing::Lossy, Standing::Unproven, Standing::Unproven]);
             assert_eq!(link.run(ALL, 50), [0], "nobody is proven to be better");
             link.set_standings([Standing::Lossy, Standing::Sound, Standing::Unproven]);

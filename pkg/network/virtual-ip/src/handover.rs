@@ -20,7 +20,8 @@ pub async fn pass_connections_to(predecessor: &Heartbeat, addresses: &[IpAddr], 
 }
 
 fn script(to: IpAddr, addresses: &[IpAddr], link: u32) -> Option<String> {
-    let (ip, kind) = (nft::prefix(to.family()), nft::address_type(to.family()));
+    let ip = nft::prefix(to.family());
+    let kind = nft::address_type(to.family());
     let moved = addresses.iter().filter(|address| address.family() == to.family());
     let moved = moved.map(ToString::to_string).reduce(|all, next| all + ", " + &next)?;
     Some(format!(

@@ -82,7 +82,8 @@ impl Heartbeat {
             Some(IpAddr::V6(address)) => address.octets(),
             None => [0; 16],
         });
-        let (kind, holder) = (ETHERTYPE.to_be_bytes(), self.holder.unwrap_or(NOBODY));
+        let kind = ETHERTYPE.to_be_bytes();
+        let holder = self.holder.unwrap_or(NOBODY);
         let standing = match standing {
             Standing::Unproven => 0,
             Standing::Lossy => 1,

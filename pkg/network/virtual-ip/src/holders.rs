@@ -76,7 +76,8 @@ struct Followed<T> {
 impl<T: Holder> Followed<T> {
     fn new(informers: &Informers, pool: &Arc<[AddressRange]>, changed: &Arc<Notify>) -> Self {
         let informer = informers.get::<T>(Scope::all());
-        let (pool, changed) = (pool.clone(), changed.clone());
+        let pool = pool.clone();
+        let changed = changed.clone();
         let handler = informer.handle(move |change: &Change<T>| {
             let [old, new] =
                 [&change.old, &change.new].map(|side| side.as_ref().map(|holder| in_pool(&pool, &**holder)));
@@ -100,11 +101,14 @@ pub struct Holders {
 
 impl Holders {
     pub fn new(informers: &Informers, pool: &[AddressRange]) -> Self {
-        let (pool, changed): (Arc<[_]>, _) = (pool.into(), Arc::new(Notify::new()));
+        let pool: Arc<[_]> = pool.into();
+        let changed = Arc::new(Notify::new());
         let gateways = Arc::new(Mutex::new(None));
         let definition = informers.get(Scope::object("", "gateways.gateway.networking.k8s.io")).handle({
-            let (informers, pool, changed, gateways) =
-                (informers.clone(), pool.clone(), changed.clone(), gateways.clone());
+            let informers = informers.clone();
+            let pool = pool.clone();
+            let changed = changed.clone();
+            let gateways = gateways.clone();
             move |change: &Change<CustomResourceDefinition>| {
                 let mut gateways = gateways.lock();
                 match change.new {

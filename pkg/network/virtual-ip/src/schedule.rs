@@ -180,7 +180,8 @@ mod tests {
             schedule.due(now);
         }
         let claim = Heard { by: Mac([2; 6]), sender: Some(SERVER), question: None };
-        let (first, later) = (Some(Reaction::Announce(SERVER)), Some(Reaction::Defend(SERVER)));
+        let first = Some(Reaction::Announce(SERVER));
+        let later = Some(Reaction::Defend(SERVER));
         for (after, expected) in [(0, first), (1, None), (999, None), (1000, later), (1001, None), (2500, later)] {
             assert_eq!(schedule.react(&claim, now + Duration::from_millis(after)), expected, "after {after} ms");
         }

@@ -75,7 +75,8 @@ impl Speaker<'_> {
 
     /// Returns whether this server knows who the holder is.
     async fn handle(&mut self, event: &Event) -> io::Result<bool> {
-        let (now, before) = (Instant::now(), self.election.own);
+        let now = Instant::now();
+        let before = self.election.own;
         if let Event::Message(Message::Heartbeat(beat)) = event
             && self.election.hear(*beat, now)
         {
@@ -164,7 +165,8 @@ impl Speaker<'_> {
 
     /// Has the addresses that are in use now. A successor knows that no other machine has them.
     async fn follow(&mut self, is_successor: bool) {
-        let (server, has_leader) = (self.config.server, self.election.has_leader());
+        let server = self.config.server;
+        let has_leader = self.election.has_leader();
         self.office.set(self.wanted(), |address| is_successor || (has_leader && Some(address) != server)).await;
     }
 

@@ -59,8 +59,11 @@ impl Server {
     fn start(space: &Arc<Space>, name: &'static str, address: Option<&str>, leads: bool) -> Self {
         let (leads, receiver) = watch::channel(leads);
         let (fitness, told) = watch::channel(Fitness::default());
-        let (shutdown, (killer, killed)) = (Shutdown::new(), oneshot::channel::<()>());
-        let (space, stop, server) = (space.clone(), shutdown.clone(), address.map(|text| text.parse().unwrap()));
+        let shutdown = Shutdown::new();
+        let (killer, killed) = oneshot::channel::<()>();
+        let space = space.clone();
+        let stop = shutdown.clone();
+        let server = address.map(|text| text.parse().unwrap());
         let thread = std::thread::spawn(move || {
             space.block_on(async || {
                 let listener = TcpListener::bind("[::]:8080").await.unwrap();

@@ -44,7 +44,8 @@ mod tests {
     #[tokio::test]
     async fn a_socket_may_have_a_long_path() {
         let folder = tempfile::tempdir().unwrap();
-        let (short, long) = (folder.path().join("s"), folder.path().join("s".repeat(200)));
+        let short = folder.path().join("s");
+        let long = folder.path().join("s".repeat(200));
         let _listener = tokio::net::UnixListener::bind(&short).unwrap();
         std::fs::rename(short, &long).unwrap();
         super::open(&long).await.unwrap();

@@ -39,7 +39,9 @@ async fn pass_on(mut client: impl AsyncRead + Unpin, mut server: impl AsyncWrite
         if length > FRAME_BYTES_MAX {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        let (mut flags, stream, mut payload) = (client.read_u8().await?, client.read_u32().await?, vec![0; length]);
+        let mut flags = client.read_u8().await?;
+        let stream = client.read_u32().await?;
+        let mut payload = vec![0; length];
         client.read_exact(&mut payload).await?;
         if kind == HEADERS {
             payload = mended_headers(&mut decoder, flags, &payload).ok_or(io::ErrorKind::InvalidData)?;
@@ -77,7 +79,8 @@ mod tests {
             [(":method", "POST"), (":authority", authority)].map(|(name, value)| (name.into(), value.into())).to_vec()
         };
         let sent: Vec<(Vec<u8>, Vec<u8>)> = headers("/var/lib/kubelet/device-plugins/kubelet.sock");
-        let (mut encoder, mut decoder) = (loona_hpack::Encoder::new(), Decoder::new());
+        let mut encoder = loona_hpack::Encoder::new();
+        let mut decoder = Decoder::new();
         for _ in 0..2 {
             let block = encoder.encode(sent.iter().map(|(name, value)| (&name[..], &value[..])));
             let mended = mended_headers(&mut decoder, END_HEADERS, &block).unwrap();

@@ -74,7 +74,8 @@ fn elapsed(from: Timestamp, to: Timestamp) -> Duration {
 /// A duration as printed by Go: `10s`, `2m40s`, `5m0s`.
 pub fn go_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
-    let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+    let hours = seconds / 3600;
+    let minutes = seconds / 60 % 60;
     match (hours, minutes) {
         (0, 0) => format!("{seconds}s"),
         (0, _) => format!("{minutes}m{}s", seconds % 60),

@@ -158,9 +158,11 @@ fn qos_class(spec: &PodSpec) -> QosClass {
         Some(whole) => vec![whole],
         None => containers.map(|container| container.resources.clone().unwrap_or_default()).collect(),
     };
-    let (mut any, mut guaranteed) = (false, true);
+    let mut any = false;
+    let mut guaranteed = true;
     for resources in all {
-        let (requests, limits) = (resources.requests.unwrap_or_default(), resources.limits.unwrap_or_default());
+        let requests = resources.requests.unwrap_or_default();
+        let limits = resources.limits.unwrap_or_default();
         for name in ["cpu", "memory"] {
             let limit = limits.get(name).map(crate::quantities::milli).filter(|v| *v > 0);
             let request = requests.get(name).map(crate::quantities::milli).or(limit).filter(|v| *v > 0);

@@ -92,7 +92,8 @@ fn pod_total_milli(spec: &PodSpec, resource: &str, of: impl Fn(&Container) -> Op
         value.unwrap_or(0)
     };
     let main: i64 = spec.containers.iter().map(&mut take).sum();
-    let (mut sidecars, mut peak) = (0, 0);
+    let mut sidecars = 0;
+    let mut peak = 0;
     for init in spec.init_containers.iter().flatten() {
         let value = take(init);
         if is_sidecar(init) {
@@ -150,7 +151,8 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 
         QosClass::BestEffort => BEST_EFFORT,
         QosClass::Burstable => {
             // The containers share what only the pod as a whole has requested.
-            let (spec, containers) = (pod.pod_spec(), pod.all_containers().count().max(1) as i64);
+            let spec = pod.pod_spec();
+            let containers = pod.all_containers().count().max(1) as i64;
             let spare = (pod_request_milli(spec, "memory") - containers_request_milli(spec, "memory")).max(0) / 1000;
             let request = requests(container).get("memory").map_or(0, whole) + spare / containers;
             let adjusted = 1000 - (1000 * request) / node_memory.max(1);
@@ -218,7 +220,8 @@ pub fn linux_resources(pod: &Pod, container: &Container, node_memory: i64) -> v1
 /// containers that may exceed their request get any, and no critical ones.
 pub fn limited_swap(pod: &Pod, container: &Container, machine: &Machine) -> i64 {
     let amount = |list: List| list.get("memory").map_or(0, whole);
-    let (request, limit) = (amount(requests(container)), amount(limits(container)));
+    let request = amount(requests(container));
+    let limit = amount(limits(container));
     let is_critical = pod.is_static() || pod.pod_spec().priority.is_some_and(|priority| priority >= 2_000_000_000);
     if pod.qos_class() != QosClass::Burstable || is_critical || request == limit || request > machine.memory {
         return 0;
@@ -227,7 +230,8 @@ pub fn limited_swap(pod: &Pod, container: &Container, machine: &Machine) -> i64 
 }
 
 fn resources_on(kernel: &Kernel, pod: &Pod, container: &Container, node_memory: i64) -> v1::LinuxContainerResources {
-    let (requests, limits) = (requests(container), effective_limits(pod.pod_spec(), container));
+    let requests = requests(container);
+    let limits = effective_limits(pod.pod_spec(), container);
     let cpu_limit = limits.get("cpu").map(milli).filter(|v| *v > 0);
     let cpu_request = requests.get("cpu").map(milli).or(cpu_limit).unwrap_or(0);
     let (cpu_quota, cpu_period) = cpu_limit.map_or((0, CFS_PERIOD_MICROS), cpu_quota);

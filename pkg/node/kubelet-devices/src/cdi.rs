@@ -212,7 +212,8 @@ containerEdits:
             ("containerd", "unknown", false),
             ("cri-o", "1.20.0", false),
         ] {
-            let (runtime_name, runtime_version) = (name.to_owned(), version.to_owned());
+            let runtime_name = name.to_owned();
+            let runtime_version = version.to_owned();
             let runtime = v1::VersionResponse { runtime_name, runtime_version, ..Default::default() };
             assert_eq!(is_unknown_to(&runtime), is_unknown, "{name} {version}");
         }

@@ -166,7 +166,9 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
 
     /// Returns whether containers of an earlier round still run.
     fn stop_earlier_rounds(&mut self) -> bool {
-        let (pod, status, round) = (self.pod, self.status, self.round);
+        let pod = self.pod;
+        let status = self.status;
+        let round = self.round;
         let found = pod.all_containers().filter_map(|container| status.find(&container.name));
         for earlier in found.filter(|found| found.round < round && found.state == State::Running) {
             self.kill(earlier, KillReason::RestartAll, "is stopped, because all containers of the pod restart");

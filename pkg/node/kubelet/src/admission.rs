@@ -73,7 +73,8 @@ pub fn fits(pod: &Pod, others: &[Arc<Pod>], node: &NodeView) -> Result<(), PodFa
     for name in ["cpu", "memory", "ephemeral-storage"] {
         let scale = if name == "cpu" { 1 } else { 1000 };
         let of = |pod: &Pod| resources::pod_request_milli(pod.pod_spec(), name) / scale;
-        let (requested, used) = (of(pod), others.iter().map(|p| of(p)).sum::<i64>());
+        let requested = of(pod);
+        let used = others.iter().map(|p| of(p)).sum::<i64>();
         if requested > 0 && requested + used > capacity(name) {
             return short(name, requested, used, capacity(name));
         }

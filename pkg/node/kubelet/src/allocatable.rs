@@ -28,7 +28,8 @@ pub async fn run(kubelet: Arc<Kubelet>) {
 }
 
 async fn enforce(kubelet: &Kubelet) -> io::Result<()> {
-    let (reservations, machine) = (&kubelet.config.reservations, &kubelet.machine);
+    let reservations = &kubelet.config.reservations;
+    let machine = &kubelet.machine;
     let groups = [(&reservations.kube_cgroup, reservations.kube), (&reservations.system_cgroup, reservations.system)];
     for (group, reserved) in groups {
         if let Some(group) = group {

@@ -80,7 +80,8 @@ impl CpuManager {
             return Ok(());
         }
         let mut free = self.allocatable().without(&taken(&assigned));
-        let (mut own, mut idle) = (BTreeMap::new(), CpuSet::default());
+        let mut own = BTreeMap::new();
+        let mut idle = CpuSet::default();
         let (sidecars, early): (Vec<_>, Vec<_>) = pod.init_containers().iter().partition(|one| is_sidecar(one));
         let mut take = |count: usize| {
             let short = CpuError::Short { requested: count, available: free.len() };

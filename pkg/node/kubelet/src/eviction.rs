@@ -29,7 +29,8 @@ const CRITICAL: i32 = 2_000_000_000;
 
 /// Measures all signals. One that cannot be measured does not count.
 pub async fn measure(kubelet: &Arc<Kubelet>) -> Verdict {
-    let (config, image_fs) = (&kubelet.config, crate::gc::image_fs(kubelet).await.unwrap_or_default());
+    let config = &kubelet.config;
+    let image_fs = crate::gc::image_fs(kubelet).await.unwrap_or_default();
     let observe = |signal| {
         let of_node = thresholds::observe(signal, &config.root_dir, image_fs.as_ref());
         let of_pods = (signal == Signal::MemoryAvailable).then(|| memory_of_pods(kubelet)).flatten();
@@ -159,7 +160,8 @@ mod tests {
         let bench = crate::worker::tests::Bench::configured(|config| {
             config.eviction.hard = "nodefs.available<1Ei".parse().expect("a threshold");
         });
-        let (kubelet, images) = (&bench.kubelet, crate::gc::SharedImageGc::default());
+        let kubelet = &bench.kubelet;
+        let images = crate::gc::SharedImageGc::default();
         let _ = tokio::time::timeout(INTERVAL, crate::gc::run(kubelet.clone(), images.clone())).await;
         bench.fake.add_image("new:1");
         for (time, expected) in [(INTERVAL * 2, vec!["new:1"]), (kubelet.config.image_gc.min_age + INTERVAL, vec![])] {

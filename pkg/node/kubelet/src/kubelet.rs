@@ -166,7 +166,8 @@ impl Kubelet {
 
     /// Whether the runtime can make a read-only mount apply to all mounts below it, for this pod.
     pub async fn has_recursive_read_only(&self, pod: &Pod) -> Result<bool, LookupError> {
-        let (handler, all) = (self.runtime_handler(pod).await?, self.runtime_handlers().await?);
+        let handler = self.runtime_handler(pod).await?;
+        let all = self.runtime_handlers().await?;
         let features = all.into_iter().find(|h| h.name == handler).and_then(|h| h.features);
         Ok(features.is_some_and(|features| features.recursive_read_only_mounts))
     }

@@ -31,7 +31,8 @@ fn log_directory_of(namespace: &str, name: &str, uid: &str) -> PathBuf {
 /// The log folder of a pod of which only the labels are known. `None` if the labels are not ours.
 pub fn labelled_log_directory(labels: &BTreeMap<String, String>) -> Option<PathBuf> {
     let label = |name: &str| labels.get(name).filter(|value| is_safe_name(value));
-    let (namespace, name) = (label(names::POD_NAMESPACE)?, label(names::POD_NAME)?);
+    let namespace = label(names::POD_NAMESPACE)?;
+    let name = label(names::POD_NAME)?;
     Some(log_directory_of(namespace, name, label(names::POD_UID)?))
 }
 

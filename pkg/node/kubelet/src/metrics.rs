@@ -63,7 +63,8 @@ pub fn count_terminations(old: &PodStatus, new: &PodStatus) {
                 .any(|old| old.name == status.name && old.container_id == status.container_id && ended(old).is_some())
         };
         for end in new.iter().flatten().filter(|status| !is_known(status)).filter_map(ended) {
-            let (code, reason) = (end.exit_code.to_string(), end.reason.unwrap_or_default());
+            let code = end.exit_code.to_string();
+            let reason = end.reason.unwrap_or_default();
             TERMINATED
                 .get_or_create(&[("container_type", kind.to_owned()), ("exit_code", code), ("reason", reason)])
                 .inc();

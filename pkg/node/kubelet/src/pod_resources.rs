@@ -51,7 +51,8 @@ impl Lister {
             dynamic_resources: self.0.claims.listed(pod, container),
         };
         let lasting = pod.init_containers().iter().filter(|container| is_sidecar(container)).chain(pod.containers());
-        let (name, namespace) = (pod.name().to_owned(), pod.namespace().to_owned());
+        let name = pod.name().to_owned();
+        let namespace = pod.namespace().to_owned();
         PodResources { name, namespace, containers: lasting.map(resources).collect() }
     }
 }
@@ -69,7 +70,8 @@ impl PodResourcesLister for Lister {
         &self,
         _: Request<AllocatableResourcesRequest>,
     ) -> Answer<AllocatableResourcesResponse> {
-        let (devices, cpu_ids) = (self.0.devices.allocatable(), ids(&self.0.cpu_manager.allocatable()));
+        let devices = self.0.devices.allocatable();
+        let cpu_ids = ids(&self.0.cpu_manager.allocatable());
         Ok(Response::new(AllocatableResourcesResponse { devices, cpu_ids }))
     }
 

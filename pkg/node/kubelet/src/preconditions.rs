@@ -50,9 +50,13 @@ pub struct Demands {
 
 /// Returns all settings that cannot work.
 pub fn unmet(config: &Config, demands: Demands) -> Vec<Unmet> {
-    let (machine, cgroups) = (Machine::read(&config.root_dir), Cgroups::detect(false));
-    let (reservations, eviction, online) = (&config.reservations, &config.eviction, CpuSet::online());
-    let (reserved, left) = (reservations.total(), config.allocatable(&machine));
+    let machine = Machine::read(&config.root_dir);
+    let cgroups = Cgroups::detect(false);
+    let reservations = &config.reservations;
+    let eviction = &config.eviction;
+    let online = CpuSet::online();
+    let reserved = reservations.total();
+    let left = config.allocatable(&machine);
     let mut all = Vec::new();
     for (name, reserved, left) in [
         ("cpu", reserved.cpu_milli, left.cpu_milli),

@@ -93,7 +93,8 @@ mod tests {
 
     /// For each (second, available memory): whether the node is under pressure, and whether a soft or hard eviction is due.
     fn play(policy: &Eviction, steps: &[(u64, u64)]) -> Vec<(bool, Option<bool>)> {
-        let (mut pressure, start) = (Pressure::default(), Instant::now());
+        let mut pressure = Pressure::default();
+        let start = Instant::now();
         let step = |&(second, available): &(u64, u64)| {
             let observe = |_| Some(Observation { available, capacity: 1000 });
             let verdict = pressure.judge(policy, start + Duration::from_secs(second), observe);
@@ -114,7 +115,8 @@ mod tests {
     #[test]
     fn a_soft_threshold_waits_for_an_unbroken_grace_period() {
         let found = play(&policy(), &[(0, 200), (20, 400), (30, 200), (59, 200), (60, 200), (61, 50)]);
-        let (waits, calm) = ((true, None), (false, None));
+        let waits = (true, None);
+        let calm = (false, None);
         assert_eq!(found, [waits, calm, waits, waits, (true, Some(true)), (true, Some(false))]);
     }
 

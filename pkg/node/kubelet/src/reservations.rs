@@ -77,7 +77,8 @@ impl Default for Reservations {
 impl Reservations {
     /// Both reservations together.
     pub fn total(&self) -> Resources {
-        let (kube, system) = (self.kube.resources, self.system.resources);
+        let kube = self.kube.resources;
+        let system = self.system.resources;
         let cpu_milli = match i64::try_from(self.cpus.len()) {
             Ok(count @ 1..) => count * 1000,
             _ => kube.cpu_milli.saturating_add(system.cpu_milli),

@@ -125,7 +125,8 @@ impl Given {
             if changed.is_empty() {
                 continue;
             }
-            let (id, name) = (found.id.clone(), container.name.clone());
+            let id = found.id.clone();
+            let name = container.name.clone();
             let restarts = changed.iter().any(|resource| policy(container, resource) == "RestartContainer");
             changes.push(if restarts { Change::Restart { id, name } } else { Change::InPlace { id, name } });
         }
@@ -200,7 +201,8 @@ mod tests {
         let mut given = Given::load(folder.path());
         given.follow(&pod("1", "1Mi"), &status);
         assert!(given.changes(&pod("1000m", "1024Ki"), &status).is_empty());
-        let (id, name) = ("a-id".to_owned(), "a".to_owned());
+        let id = "a-id".to_owned();
+        let name = "a".to_owned();
         let in_place = vec![Change::InPlace { id: id.clone(), name: name.clone() }];
         assert_eq!(given.changes(&pod("2", "1Mi"), &status), in_place);
         assert_eq!(given.changes(&pod("2", "2Mi"), &status), vec![Change::Restart { id, name }]);

@@ -142,7 +142,8 @@ mod tests {
         let fake = Arc::new(Fake::new());
         let id = created(&fake).await;
         let settling = tokio::spawn({
-            let (fake, id) = (fake.clone(), id.clone());
+            let fake = fake.clone();
+            let id = id.clone();
             async move { settle(&*fake, &id).await }
         });
         tokio::time::sleep(Duration::from_secs(30)).await;

@@ -58,7 +58,8 @@ impl Kubelet {
             return;
         };
         let uid = pod.uid().to_owned();
-        let (weak, ended) = (Arc::downgrade(&this), uid.clone());
+        let weak = Arc::downgrade(&this);
+        let ended = uid.clone();
         let on_end = move || {
             let Some(kubelet) = weak.upgrade() else { return };
             let mut workers = kubelet.workers.lock();
@@ -75,7 +76,8 @@ impl Kubelet {
 /// Starts a worker. `gone` is called when everything of the pod is removed.
 fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'static) -> Handle {
     let handle = Handle::new(pod.clone());
-    let (desired, changed) = (handle.desired.clone(), handle.changed.clone());
+    let desired = handle.desired.clone();
+    let changed = handle.changed.clone();
     let worker = Worker {
         objects: Objects::new(kubelet.informers.clone(), kubelet.given(pod.uid()), changed.clone()),
         kubelet: kubelet.clone(),
@@ -158,7 +160,8 @@ impl Worker {
             let stop = self.stop.clone();
             let span = tracing::debug_span!("sync_pod", pod = desired.pod.describe());
             // A pod that is deleted while it starts must not wait for the start.
-            let (is_first, begun) = (!self.admitted, Instant::now());
+            let is_first = !self.admitted;
+            let begun = Instant::now();
             let outcome = stop.run_until_cancelled(self.guarded_sync(&desired.pod).instrument(span)).await;
             crate::metrics::pod_sync(is_first, begun.elapsed());
             match outcome {

@@ -114,7 +114,8 @@ fn concerns_us(before: &Pod, now: &Pod) -> bool {
         let foreign = conditions.filter(|c| !crate::status::conditions::OWNED.contains(&c.type_.as_str()));
         foreign.map(|c| (c.type_.clone(), c.status.clone())).collect::<Vec<_>>()
     };
-    let (old, new) = (&before.metadata, &now.metadata);
+    let old = &before.metadata;
+    let new = &now.metadata;
     before.spec != now.spec
         || old.generation != new.generation
         || old.labels != new.labels

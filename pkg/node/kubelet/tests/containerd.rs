@@ -76,7 +76,8 @@ async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
         return;
     }
     let data = tempfile::tempdir().expect("a folder");
-    let (images, manifests) = (data.path().join("images"), data.path().join("manifests"));
+    let images = data.path().join("images");
+    let manifests = data.path().join("manifests");
     std::fs::create_dir_all(&images).expect("a folder");
     std::fs::create_dir_all(&manifests).expect("a folder");
     if !busybox_archive(&images.join("busybox.tar")) {

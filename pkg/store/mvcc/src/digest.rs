@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn sums_do_not_depend_on_the_order_and_come_back() {
         let digests: Vec<_> = (0..100).map(|number| Digest::of([number, 0, 0], b"x")).collect();
-        let (mut up, mut down) = (Digest::default(), Digest::default());
+        let mut up = Digest::default();
+        let mut down = Digest::default();
         digests.iter().for_each(|digest| up += *digest);
         digests.iter().rev().for_each(|digest| down += *digest);
         assert_eq!(up, down);

@@ -53,7 +53,8 @@ pub(crate) struct GroupState {
 
 impl GroupState {
     pub(crate) fn new(since: Revision) -> Self {
-        let (queue, waiting) = (VecDeque::new(), HashMap::new());
+        let queue = VecDeque::new();
+        let waiting = HashMap::new();
         Self { since, front: 0, queue, watchers: 0, waiting, end: None }
     }
 

@@ -156,7 +156,8 @@ impl Record {
         if body.get(stamp_at..stamp_at + stamp.len()) != Some(stamp) {
             return Err(Malformed("a record's body does not contain its revision"));
         }
-        let (head, tail) = (&body[..stamp_at], &body[stamp_at + stamp.len()..]);
+        let head = &body[..stamp_at];
+        let tail = &body[stamp_at + stamp.len()..];
         Ok(Self::stamped(Parts { key, attributes: &attributes, head, tail }, create, modified))
     }
 }
@@ -258,7 +259,8 @@ mod tests {
     fn a_record_whose_memory_failed_is_not_intact() {
         let good = record(9);
         assert!(good.is_intact());
-        let (key, attributes) = (good.key().to_vec(), good.attributes().to_vec());
+        let key = good.key().to_vec();
+        let attributes = good.attributes().to_vec();
         let parts = Parts { key: &key, attributes: &attributes, head: b"{\"rv\":\"", tail: b"\"]" };
         let mut flipped = Record::stamped(parts, Revision::new(3), Revision::new(9));
         flipped.digest = good.digest();

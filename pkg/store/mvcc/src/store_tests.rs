@@ -29,7 +29,8 @@ fn digests_and_sizes_are_those_of_the_records_at_every_revision() {
         }
     }
     let from_records = |snapshot: &Snapshot| {
-        let (mut digest, mut bytes) = (Digest::default(), 0);
+        let mut digest = Digest::default();
+        let mut bytes = 0;
         for record in snapshot.range(b"", None) {
             digest += record.digest();
             bytes += record.weight() as u64;

@@ -135,7 +135,9 @@ impl Transaction {
             let key = reader.bytes()?;
             transaction.operations.push(match kind {
                 0 => {
-                    let (body, stamp_at, attributes) = (reader.bytes()?, reader.u32()?, reader.bytes()?);
+                    let body = reader.bytes()?;
+                    let stamp_at = reader.u32()?;
+                    let attributes = reader.bytes()?;
                     if stamp_at as usize > body.len() {
                         return Err(Malformed("revision offset outside of the body"));
                     }

@@ -98,7 +98,8 @@ impl Rounds {
 
     fn next(&mut self) -> Option<Vec<Proposal>> {
         let mut state = self.batches.state.lock();
-        let (mut batch, mut bytes) = (Vec::with_capacity(state.waiting.len().min(ROUND_PROPOSALS)), 0);
+        let mut batch = Vec::with_capacity(state.waiting.len().min(ROUND_PROPOSALS));
+        let mut bytes = 0;
         while bytes < ROUND_BYTES
             && batch.len() < ROUND_PROPOSALS
             && let Some(proposal) = state.waiting.pop_front()

@@ -215,9 +215,13 @@ impl Checkpoint {
 /// Writes a state to a new file, a few records at a time.
 fn fill(disk: &dyn Disk, meta: &Meta, state: &Snapshot) -> Result<Steps, CheckpointError> {
     let database = new_file(disk)?;
-    let (mut after, mut buffer, mut steps) = (None::<Bytes>, Vec::new(), Steps::default());
+    let mut after = None::<Bytes>;
+    let mut buffer = Vec::new();
+    let mut steps = Steps::default();
     loop {
-        let (mut records, mut bytes, mut last) = (0, 0, None);
+        let mut records = 0;
+        let mut bytes = 0;
+        let mut last = None;
         let mut transaction = database.begin_write()?;
         let mut rest = state.range(b"", after.as_deref());
         commit(&mut transaction, None, |table| {
@@ -295,7 +299,8 @@ pub(crate) fn read(
     let table = transaction.open_table(META)?;
     let bytes = table.get(STATE)?.map(|bytes| bytes.value().to_vec());
     let found = table.get(SEAL)?.map(|bytes| bytes.value().to_vec());
-    let (mut digest, mut records) = (Digest::default(), 0_u64);
+    let mut digest = Digest::default();
+    let mut records = 0_u64;
     for row in transaction.open_table(OBJECTS)?.iter()? {
         let (key, value) = row?;
         let record = unseal(key.value(), value.value(), found.is_some());

@@ -53,7 +53,8 @@ impl Core {
     async fn majority_follows(self: &Arc<Self>, term: u64) -> bool {
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let ask = |link: Arc<Link>| async move {
-            let (core, peer) = (self.clone(), link.clone());
+            let core = self.clone();
+            let peer = link.clone();
             let followed = link.heartbeats.join(move || core.clone().followed_term(peer.clone())).await;
             (followed == Ok(term)).then_some(link.id)
         };

@@ -279,7 +279,8 @@ impl Core {
         let give_up = Instant::now() + LEADER_TIMEOUT.min(self.timeout);
         let (index, outcome) = self
             .ask_leader(give_up, |leader| {
-                let (core, transaction) = (self.clone(), transaction.clone());
+                let core = self.clone();
+                let transaction = transaction.clone();
                 match leader {
                     Leader::Here => Box::pin(async move { core.propose_here(transaction).await }),
                     Leader::There(link) => Box::pin(async move { core.propose_there(&link, transaction).await }),

@@ -261,7 +261,8 @@ fn read_format(path: &Path) -> Result<Option<(u32, Marker)>, OpenError> {
     }
     let mut numbers = words.map_while(|word| u64::from_str_radix(word, 16).ok());
     let corrupt = || corrupt("it names no member");
-    let (node_id, cluster_id) = (numbers.next().ok_or_else(corrupt)?, numbers.next());
+    let node_id = numbers.next().ok_or_else(corrupt)?;
+    let cluster_id = numbers.next();
     Ok(Some((format, Marker { node_id, cluster_id, earlier: numbers.collect() })))
 }
 

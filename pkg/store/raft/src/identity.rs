@@ -80,7 +80,8 @@ impl Identity {
 
     /// Stores the previous numbers that a joiner has learned from its group.
     pub(crate) fn learn_earlier(&self, earlier: &[u64]) -> Result<(), directory::OpenError> {
-        let (cluster_id, mut known) = (self.cluster(), self.earlier.lock());
+        let cluster_id = self.cluster();
+        let mut known = self.earlier.lock();
         if *known == earlier || cluster_id.is_none() {
             return Ok(());
         }

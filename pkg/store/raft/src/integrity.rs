@@ -78,7 +78,8 @@ impl Core {
     }
 
     pub(crate) fn report(&self) -> StateReport {
-        let (store, (checkpoints, checkpoint_failures)) = (self.store.statistics(), self.machine.checkpoints());
+        let store = self.store.statistics();
+        let (checkpoints, checkpoint_failures) = self.machine.checkpoints();
         StateReport {
             applied: self.machine.applied().map_or(0, |log_id| log_id.index()),
             revision: self.store.revision().get(),
@@ -132,7 +133,8 @@ impl Core {
 
 /// Describes the first record that differs from what was written.
 async fn look(state: Snapshot) -> Option<String> {
-    let (mut after, mut digest) = (None::<Bytes>, Digest::default());
+    let mut after = None::<Bytes>;
+    let mut digest = Digest::default();
     loop {
         let mut last = None;
         for record in state.range(b"", after.as_deref()).take(RECORDS_A_STEP) {

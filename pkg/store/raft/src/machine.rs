@@ -364,7 +364,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         #[cfg(test)]
         let stored = self.shared.checkpoint.with_bugs(stored);
         loop {
-            let (machine, stored, snapshot) = (self.clone(), stored.clone(), snapshot.clone());
+            let machine = self.clone();
+            let stored = stored.clone();
+            let snapshot = snapshot.clone();
             match tokio::task::spawn_blocking(move || machine.install(stored, &snapshot)).await? {
                 // An error would stop openraft for good.
                 Err(CheckpointError::Io(error)) if is_full(&error) => tokio::time::sleep(INSTALL_PAUSE).await,

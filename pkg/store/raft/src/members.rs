@@ -91,7 +91,8 @@ impl Core {
     /// Changes the membership through the leader, whoever that is.
     pub(crate) async fn change(self: &Arc<Self>, change: Change) -> Result<(), ProposeError> {
         self.ask_leader(self.leader_deadline(), |leader| {
-            let (core, change) = (self.clone(), change.clone());
+            let core = self.clone();
+            let change = change.clone();
             match leader {
                 Leader::Here => Box::pin(async move { core.change_here(change).await }),
                 Leader::There(link) => Box::pin(async move { core.change_there(&link, change).await }),
@@ -239,7 +240,8 @@ impl Core {
         let deadline = Instant::now() + self.timeout;
         loop {
             self.is_one_of_them().await?;
-            let (raft, change) = (self.raft.clone(), change.clone());
+            let raft = self.raft.clone();
+            let change = change.clone();
             let changing = complete(async move { raft.change_membership(change, false).await });
             match timeout_at(deadline, changing).await {
                 Ok(Ok(_)) => return Ok(()),

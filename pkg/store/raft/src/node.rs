@@ -90,7 +90,8 @@ impl Node {
         let started = Instant::now();
         let store = Store::new(config.limits.clone());
         let (log, machine) = {
-            let (for_load, store) = (config.clone(), store.clone());
+            let for_load = config.clone();
+            let store = store.clone();
             let loading = tokio::task::spawn_blocking(move || load(&for_load, &disk, store));
             loading.await.map_err(|error| not_ready(&config.data_dir, &error))??
         };
@@ -116,7 +117,8 @@ impl Node {
         };
         match ready {
             Ok(()) => {
-                let (keys, revision) = (core.store.statistics().keys, core.store.revision().get());
+                let keys = core.store.statistics().keys;
+                let revision = core.store.revision().get();
                 tracing::info!(keys, revision, ?loaded, ready = ?started.elapsed(), "opened the store");
                 Ok(node)
             }
@@ -383,7 +385,8 @@ impl Node {
             links.close();
         }
         self.core.store.close();
-        let (machine, log) = (self.core.machine.clone(), self.core.log.clone());
+        let machine = self.core.machine.clone();
+        let log = self.core.log.clone();
         let closing = tokio::task::spawn_blocking(move || {
             if let Err(error) = machine.write_checkpoint() {
                 tracing::warn!(%error, "cannot write a checkpoint at shutdown; the next start replays the log instead");
@@ -459,7 +462,8 @@ async fn begin(core: Arc<Core>, config: Config) -> Result<(), String> {
     }
     let id = core.identity.id();
     let standing = move |state: &openraft::RaftState<TypeConfig>| {
-        let (newest, agreed) = (state.membership_state.effective(), state.membership_state.committed());
+        let newest = state.membership_state.effective();
+        let agreed = state.membership_state.committed();
         let listed = [newest, agreed].iter().any(|members| members.get_node(&id).is_some());
         (listed, newest.get_node(&id).is_some() && newest.nodes().count() == 1)
     };

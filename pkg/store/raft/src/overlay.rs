@@ -121,7 +121,8 @@ impl OverlayFile {
 fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u64, std::ops::Range<usize>, std::ops::Range<usize>)> {
     let end = offset + length as u64;
     (offset / PAGE..end.div_ceil(PAGE)).map(move |page| {
-        let (from, to) = (offset.max(page * PAGE), end.min((page + 1) * PAGE));
+        let from = offset.max(page * PAGE);
+        let to = end.min((page + 1) * PAGE);
         let within = (from - page * PAGE) as usize..(to - page * PAGE) as usize;
         (page, within, (from - offset) as usize..(to - offset) as usize)
     })

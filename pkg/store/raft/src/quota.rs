@@ -56,12 +56,15 @@ impl Quota {
     }
 
     fn may_go_on(&self, store: &Store, transaction: &Transaction, room: u64) -> bool {
-        let (mut added, mut removed, mut from_reserve) = (0, 0, true);
+        let mut added = 0;
+        let mut removed = 0;
+        let mut from_reserve = true;
         for operation in &transaction.operations {
             let there = |key: &Bytes| store.get(key).map_or(0, |record| size(&record));
             match operation {
                 Operation::Put { key, body, attributes, .. } => {
-                    let (before, after) = (there(key), key.len() + body.len() + attributes.len());
+                    let before = there(key);
+                    let after = key.len() + body.len() + attributes.len();
                     added += after;
                     removed += before;
                     let small = before > 0 && after <= before + SMALL_BYTES;

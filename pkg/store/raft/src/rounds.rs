@@ -66,11 +66,14 @@ mod tests {
     #[tokio::test]
     async fn those_who_come_during_a_round_get_the_next_ones_answer() {
         let rounds = Arc::new(Rounds::default());
-        let (asked, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
+        let asked = Arc::new(AtomicU64::new(0));
+        let go = Arc::new(Semaphore::new(0));
         let ask = || {
-            let (asked, go) = (asked.clone(), go.clone());
+            let asked = asked.clone();
+            let go = go.clone();
             move || {
-                let (number, go) = (asked.fetch_add(1, Ordering::SeqCst), go.clone());
+                let number = asked.fetch_add(1, Ordering::SeqCst);
+                let go = go.clone();
                 async move {
                     go.acquire().await.expect("open").forget();
                     Ok(number)

@@ -46,7 +46,9 @@ pub(crate) fn load(config: &Config, disk: &Arc<dyn Disk>, store: Arc<Store>) -> 
     }
     let checkpoint = Checkpoint::open(disk.clone()).map_err(checkpoint_failed)?;
     let machine = Machine::open(store, checkpoint, config.checkpoint_bytes).map_err(checkpoint_failed)?;
-    let (applied, purged, last) = (machine.applied(), log.purged_log_id(), log.last_log_id());
+    let applied = machine.applied();
+    let purged = log.purged_log_id();
+    let last = log.last_log_id();
     if purged > applied {
         return Err(corrupt(format!(
             "the checkpoint ends at entry {}, but the log starts after entry {}: the entries between are missing",

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn lasting_delays_count_in_full_and_fade_afterwards() {
-        let (now, delay) = (Instant::now(), Duration::from_millis(500));
+        let now = Instant::now();
+        let delay = Duration::from_millis(500);
         let mut peak = Peak { delay: Duration::ZERO, at: now };
         peak.observe(Duration::from_secs(60), now);
         assert_eq!(peak.value(now), STEP, "a single outage");

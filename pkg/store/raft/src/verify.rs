@@ -96,7 +96,9 @@ fn marker(path: &Path) -> Verified {
 fn segments(disk: &dyn Disk) -> io::Result<Vec<Verified>> {
     let mut names: Vec<_> = disk.list()?.into_iter().filter(|name| segment_id(name).is_some()).collect();
     names.sort();
-    let (mut found, mut next, count) = (Vec::new(), None, names.len());
+    let mut found = Vec::new();
+    let mut next = None;
+    let count = names.len();
     for (at, name) in names.into_iter().enumerate() {
         let file = disk.open(&name, false)?;
         let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];

@@ -111,7 +111,8 @@ fn lists(store: &Storage) {
     println!("list of {count:>7}      {:>10.1?}", started.elapsed());
     let started = Instant::now();
     let mut options = ListOptions { limit: 500, ..ListOptions::default() };
-    let (mut pages, mut items) = (0, 0);
+    let mut pages = 0;
+    let mut items = 0;
     loop {
         let page = store.list("/registry/core/configmaps/", &options).expect("a page");
         (pages, items) = (pages + 1, items + page.items.len());
@@ -124,7 +125,8 @@ fn lists(store: &Storage) {
 }
 
 async fn fan_out(store: &Storage) {
-    let (watchers, writes) = (1000, 500_u64);
+    let watchers = 1000;
+    let writes = 500_u64;
     let seen = Arc::new(AtomicU64::new(0));
     let tasks: Vec<_> = (0..watchers)
         .map(|_| {
@@ -182,7 +184,9 @@ async fn idle(store: &Storage) {
         sum
     };
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let (before, switched, fsyncs) = (ticks(), switches(), store.statistics().fsyncs);
+    let before = ticks();
+    let switched = switches();
+    let fsyncs = store.statistics().fsyncs;
     tokio::time::sleep(Duration::from_secs(2)).await;
     println!(
         "2 s idle             {} ticks of 10 ms, {} wake-ups, {} fsyncs",

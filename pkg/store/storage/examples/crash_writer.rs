@@ -17,7 +17,8 @@ async fn main() {
     println!("open {}", store.revision());
     let callers: Vec<_> = (0..16)
         .map(|caller| {
-            let (store, life) = (store.clone(), life.clone());
+            let store = store.clone();
+            let life = life.clone();
             tokio::spawn(async move {
                 for number in 0_u64.. {
                     let name = format!("{life}-{caller}-{number}");

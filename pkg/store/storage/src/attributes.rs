@@ -60,7 +60,8 @@ impl<'a> StoredAttributes<'a> {
         let mut bytes = self.0;
         for is_field in [false, true] {
             for _ in 0..bytes.try_get_u32_le().ok()? {
-                let (key, value) = (part(&mut bytes)?, part(&mut bytes)?);
+                let key = part(&mut bytes)?;
+                let value = part(&mut bytes)?;
                 if is_field == in_fields && key == name.as_bytes() {
                     return std::str::from_utf8(value).ok();
                 }

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn what_is_larger_than_all_room_is_made_each_time() {
-        let (kept, slot) = (Kept::new(100), Slot::default());
+        let kept = Kept::new(100);
+        let slot = Slot::default();
         assert!(made(&slot, &kept, 1000) && made(&slot, &kept, 1000));
         assert_eq!(kept.queue.lock().total, 0);
     }

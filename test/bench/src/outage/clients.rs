@@ -49,7 +49,8 @@ pub struct Survivors {
 
 impl Survivors {
     fn send(&self, client: Client, turn: usize) -> anyhow::Result<()> {
-        let (pod, ask) = (&self.pods[turn % self.pods.len()], |ip| traffic::ask(ip, 80).map(drop));
+        let pod = &self.pods[turn % self.pods.len()];
+        let ask = |ip| traffic::ask(ip, 80).map(drop);
         match client {
             Client::Service => traffic::from(pod, || ask(CLUSTER_IP)),
             Client::Dns => traffic::from(pod, || traffic::resolves("web", CLUSTER_IP)),
@@ -61,12 +62,15 @@ impl Survivors {
 
     /// Sends requests until `fault` returns, and returns them in order.
     pub fn during(&self, fault: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Vec<Request>> {
-        let ((sender, requests), is_over, begun) = (mpsc::channel(), AtomicBool::new(false), Instant::now());
+        let (sender, requests) = mpsc::channel();
+        let is_over = AtomicBool::new(false);
+        let begun = Instant::now();
         thread::scope(|scope| {
             scope.spawn(|| {
                 for turn in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
                     for (client, _) in Client::ALL {
-                        let (sender, sent) = (sender.clone(), begun.elapsed());
+                        let sender = sender.clone();
+                        let sent = begun.elapsed();
                         scope
                             .spawn(move || sender.send(Request { client, sent, error: self.send(client, turn).err() }));
                     }

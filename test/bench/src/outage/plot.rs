@@ -11,7 +11,8 @@ const FULL_BAR: usize = 200;
 
 /// Draws one panel for each run, under its title.
 pub fn svg(runs: &[(&str, Vec<Request>)]) -> String {
-    let (width, bottom) = (LEFT + SECONDS * SECOND_WIDTH + 20, runs.len() * PANEL_HEIGHT);
+    let width = LEFT + SECONDS * SECOND_WIDTH + 20;
+    let bottom = runs.len() * PANEL_HEIGHT;
     let mut parts = vec![
         format!(
             "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{}' font-family='sans-serif' font-size='13'>",
@@ -42,7 +43,8 @@ fn panel(title: &str, requests: &[Request], bottom: usize) -> Vec<String> {
         let sent = requests.iter().filter(|r| r.client == Client::Service && r.sent.as_secs() == second);
         let height = FULL_BAR * sent.clone().filter(|r| r.error.is_some()).count() / sent.count().max(1);
         if height > 0 {
-            let (x, y) = (LEFT + second * SECOND_WIDTH, bottom.saturating_sub(height));
+            let x = LEFT + second * SECOND_WIDTH;
+            let y = bottom.saturating_sub(height);
             parts
                 .push(format!("<rect x='{x}' y='{y}' width='{}' height='{height}' fill='#c0392b'/>", SECOND_WIDTH - 1));
         }

@@ -99,8 +99,9 @@ async fn workloads_are_complete(hosts: &[Host], pods: &[Value]) -> anyhow::Resul
     all_ready("pods", pods)?;
     for resource in ["deployments", "statefulsets"] {
         for workload in list(hosts, &format!("/apis/apps/v1/namespaces/default/{resource}")).await? {
-            let (name, wanted, status) =
-                (text(&workload, "/metadata/name"), &workload["spec"]["replicas"], &workload["status"]);
+            let name = text(&workload, "/metadata/name");
+            let wanted = &workload["spec"]["replicas"];
+            let status = &workload["status"];
             let count = pods.iter().filter(|pod| text(pod, "/metadata/labels/app") == name).count();
             let is_reported = status["readyReplicas"] == count && status["updatedReplicas"] == count;
             ensure!(*wanted == count && is_reported, "{name} has {count} of {wanted} pods, and the status {status}");
@@ -111,11 +112,13 @@ async fn workloads_are_complete(hosts: &[Host], pods: &[Value]) -> anyhow::Resul
 
 async fn running(host: &Host) -> anyhow::Result<Vec<Instance>> {
     let socket = host.proc_dir().join("root/run/coracle/containerd/containerd.sock");
-    let (runtime, mut instances) = (cri::Remote::new(&format!("unix://{}", socket.display()))?, Vec::new());
+    let runtime = cri::Remote::new(&format!("unix://{}", socket.display()))?;
+    let mut instances = Vec::new();
     for container in runtime.list_containers(None).await? {
         if container.state() == ContainerState::ContainerRunning {
             let sandbox = runtime.pod_sandbox_status(&container.pod_sandbox_id).await?;
-            let (pod, ip) = (sandbox.metadata.unwrap_or_default(), sandbox.network.unwrap_or_default().ip);
+            let pod = sandbox.metadata.unwrap_or_default();
+            let ip = sandbox.network.unwrap_or_default().ip;
             let container = format!("containerd://{}", container.id);
             instances.push(Instance { name: pod.name, node: host.name.clone(), ip, uid: pod.uid, container });
         }
@@ -128,7 +131,8 @@ async fn runtimes_agree(hosts: &[Host], reported: &BTreeSet<Instance>) -> anyhow
     for host in hosts {
         real.extend(running(host).await.with_context(|| format!("containerd on {}", host.name))?);
     }
-    let (api, runtimes): (Vec<_>, Vec<_>) = (reported.difference(&real).collect(), real.difference(reported).collect());
+    let api: Vec<_> = reported.difference(&real).collect();
+    let runtimes: Vec<_> = real.difference(reported).collect();
     ensure!(real == *reported, "only the API has {api:?}; only containerd has {runtimes:?}");
     Ok(())
 }

@@ -77,7 +77,8 @@ impl Planner {
     /// An administrator deletes the pods of a dead agent. It then boots, at first without its network.
     fn written_off(&mut self, at: u64) {
         let agent = self.random.random_range(SERVERS..NAMES.len());
-        let (boot, name) = (self.fault(Fault::PowerCut, agent, at, 5..10), NAMES[agent]);
+        let boot = self.fault(Fault::PowerCut, agent, at, 5..10);
+        let name = NAMES[agent];
         self.fault(Fault::NetworkCut, agent, boot - 1, 12..20);
         let delete = format!("delete pods --force --wait=false --field-selector spec.nodeName={name}");
         self.steps.extend([(at, Step::Change(format!("cordon {name}"))), (at + 2, Step::Change(delete))]);

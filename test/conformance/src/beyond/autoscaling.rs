@@ -56,7 +56,8 @@ async fn usage_is_that_of_the_control_group(cluster: &Cluster) -> anyhow::Result
     cluster.of(POD).until("one", "the pod MUST run", is_ready).await?;
     let path = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{}/pods/one", cluster.unique);
     let first = eventually(async || cluster.raw(&path).await).await?;
-    let (begun, before) = (Instant::now(), group(cluster).await?);
+    let begun = Instant::now();
+    let before = group(cluster).await?;
     eventually(async || {
         let metrics = cluster.raw(&path).await?;
         must(metrics["timestamp"] != first["timestamp"], "there MUST be a newer measurement", &metrics)?;

@@ -17,7 +17,8 @@ const COUNTED: Kind = Kind::namespaced("counted.example.com/v1", "Thing", "thing
 
 async fn garbage(cluster: &Cluster) -> anyhow::Result<()> {
     define(cluster, OWNING, &definition(cluster, OWNING, &anything())).await?;
-    let (things, maps) = (cluster.of(OWNING), cluster.of(CONFIG_MAP));
+    let things = cluster.of(OWNING);
+    let maps = cluster.of(CONFIG_MAP);
     let owned_by = |owner: &serde_json::Value| {
         json!({"metadata": {"ownerReferences": [{
             "apiVersion": OWNING.api_version, "kind": OWNING.kind, "name": owner["metadata"]["name"], "uid": owner["metadata"]["uid"],

@@ -104,7 +104,8 @@ async fn limit_range_collection(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.namespace(&other).await?;
     let limits = json!([{"type": "Container", "default": {"cpu": "500m"}, "defaultRequest": {"cpu": "50m"}}]);
     let range = json!({"metadata": {"name": "one", "labels": cluster.labels()}, "spec": {"limits": limits}});
-    let (here, there) = (cluster.of(LIMIT_RANGE), cluster.within(LIMIT_RANGE, &other));
+    let here = cluster.of(LIMIT_RANGE);
+    let there = cluster.within(LIMIT_RANGE, &other);
     here.create(&range).await?;
     there.create(&range).await?;
     let everywhere = cluster.everywhere(LIMIT_RANGE);

@@ -20,7 +20,8 @@ fn ready(replicas: u64) -> impl Fn(&Value) -> bool {
 }
 
 async fn deployment_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
-    let (deployments, selector) = (cluster.of(DEPLOYMENT), cluster.selector());
+    let deployments = cluster.of(DEPLOYMENT);
+    let selector = cluster.selector();
     let mut watch = deployments.watch_from_now(&selector).await?;
     deployments.create(&workload("web", &cluster.labels(), Some(2))).await?;
     watch.expect("ADDED", "the Deployment", |_| true).await?;
@@ -47,7 +48,8 @@ async fn deployment_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn controller_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
-    let (controllers, selector) = (cluster.of(REPLICATION_CONTROLLER), cluster.selector());
+    let controllers = cluster.of(REPLICATION_CONTROLLER);
+    let selector = cluster.selector();
     let mut watch = controllers.watch_from_now(&selector).await?;
     controllers.create(&controller("web", &cluster.labels(), 1)).await?;
     watch.expect("ADDED", "the controller", |_| true).await?;

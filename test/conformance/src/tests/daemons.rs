@@ -42,7 +42,9 @@ async fn simple(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn chosen_nodes(cluster: &Cluster) -> anyhow::Result<()> {
-    let (sets, nodes, pods) = (cluster.of(DAEMON_SET), cluster.of(NODE), cluster.of(POD));
+    let sets = cluster.of(DAEMON_SET);
+    let nodes = cluster.of(NODE);
+    let pods = cluster.of(POD);
     let label = format!("{}/color", cluster.unique);
     let mut object = workload("daemon", &cluster.labels(), None);
     object["spec"]["template"]["spec"]["nodeSelector"] = json!({label.clone(): "blue"});

@@ -86,7 +86,8 @@ async fn list_and_delete_collection(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn status(cluster: &Cluster) -> anyhow::Result<()> {
     let created = define(cluster, WITH_STATUS, &definition(cluster, WITH_STATUS, &anything())).await?;
-    let (status, name) = (cluster.of(DEFINITION).sub("status"), name(WITH_STATUS));
+    let status = cluster.of(DEFINITION).sub("status");
+    let name = name(WITH_STATUS);
     let read = status.get(&name).await?;
     must(read["spec"] == created["spec"], "the status subresource MUST show the whole definition", &read)?;
     let has = |d: &Value, text: &str| {
@@ -109,7 +110,9 @@ async fn defaults(cluster: &Cluster) -> anyhow::Result<()> {
     let text = json!({"type": "string"});
     let schema = object(json!({"a": text, "b": text}));
     define(cluster, DEFAULTED, &definition(cluster, DEFAULTED, &schema)).await?;
-    let (objects, definitions, defined) = (cluster.of(DEFAULTED), cluster.of(DEFINITION), name(DEFAULTED));
+    let objects = cluster.of(DEFAULTED);
+    let definitions = cluster.of(DEFINITION);
+    let defined = name(DEFAULTED);
     objects.create(&named("one", json!({}))).await?;
 
     let at = |field: &str| format!("/spec/versions/0/schema/openAPIV3Schema/properties/{field}/default");

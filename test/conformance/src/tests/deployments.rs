@@ -15,7 +15,8 @@ tests!(deployments: recreated, rolled, old_sets_removed, scaled_in_proportion, r
 
 /// Whether the newest template has all replicas and no other pod is left.
 fn is_complete(deployment: &Value) -> bool {
-    let (spec, status) = (&deployment["spec"], &deployment["status"]);
+    let spec = &deployment["spec"];
+    let status = &deployment["status"];
     status["observedGeneration"] == deployment["metadata"]["generation"]
         && ["replicas", "updatedReplicas", "availableReplicas"].iter().all(|field| status[field] == spec["replicas"])
 }
@@ -36,7 +37,8 @@ fn changed(cluster: &Cluster) -> Value {
 }
 
 async fn recreated(cluster: &Cluster) -> anyhow::Result<()> {
-    let (deployments, pods) = (cluster.of(DEPLOYMENT), cluster.of(POD));
+    let deployments = cluster.of(DEPLOYMENT);
+    let pods = cluster.of(POD);
     let mut object = workload("web", &cluster.labels(), Some(2));
     object["spec"]["strategy"] = json!({"type": "Recreate"});
     deployments.create(&object).await?;
@@ -121,7 +123,8 @@ async fn scaled_in_proportion(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn rolled_over(cluster: &Cluster) -> anyhow::Result<()> {
     forerunner(cluster).await?;
-    let (deployments, sets) = (cluster.of(DEPLOYMENT), cluster.of(REPLICA_SET));
+    let deployments = cluster.of(DEPLOYMENT);
+    let sets = cluster.of(REPLICA_SET);
     let mut object = successor(cluster);
     object["spec"]["template"] = stuck(cluster);
     object["spec"]["strategy"] =

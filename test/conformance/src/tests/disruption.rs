@@ -46,7 +46,8 @@ async fn budget_operations(cluster: &Cluster) -> anyhow::Result<()> {
 async fn budget_collection(cluster: &Cluster) -> anyhow::Result<()> {
     let other = format!("{}-b", cluster.unique);
     cluster.namespace(&other).await?;
-    let (here, there) = (cluster.of(DISRUPTION_BUDGET), cluster.within(DISRUPTION_BUDGET, &other));
+    let here = cluster.of(DISRUPTION_BUDGET);
+    let there = cluster.within(DISRUPTION_BUDGET, &other);
     for (budgets, name) in [(&here, "one"), (&here, "two"), (&there, "one")] {
         let mut budget = spec(cluster, 1);
         budget["metadata"] = json!({"name": name, "labels": cluster.labels()});
@@ -79,7 +80,8 @@ async fn status_changes(cluster: &Cluster) -> anyhow::Result<()> {
 async fn eviction_is_blocked(cluster: &Cluster) -> anyhow::Result<()> {
     make(cluster, 2, 2).await?;
     until_allowed(cluster, 0).await?;
-    let (pods, evictions) = (cluster.of(POD), cluster.of(POD).sub("eviction"));
+    let pods = cluster.of(POD);
+    let evictions = cluster.of(POD).sub("eviction");
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "pod-0"}});
     let refusal =
         must_refuse(evictions.create_for("pod-0", &eviction).await, 429, "an eviction that the budget blocks")?;

@@ -232,7 +232,8 @@ async fn latency(cluster: &Cluster) -> anyhow::Result<()> {
     let pods = cluster.of(POD);
     pods.create(&json!({"metadata": {"name": "web", "labels": {"app": "web"}}, "spec": spec})).await?;
     pods.until("web", "the pod MUST be ready", is_ready).await?;
-    let (services, endpoints) = (cluster.of(SERVICE), cluster.of(ENDPOINTS));
+    let services = cluster.of(SERVICE);
+    let endpoints = cluster.of(ENDPOINTS);
     let times = futures::stream::iter(0..100).map(|i| latency_of(&services, &endpoints, format!("web-{i}")));
     let mut times: Vec<Duration> = times.buffer_unordered(10).try_collect().await?;
     times.sort_unstable();

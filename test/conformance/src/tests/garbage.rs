@@ -29,12 +29,14 @@ fn exactly(object: &Value, policy: PropagationPolicy) -> DeleteParams {
 }
 
 fn owner(object: &Value) -> Value {
-    let (name, uid) = (&object["metadata"]["name"], &object["metadata"]["uid"]);
+    let name = &object["metadata"]["name"];
+    let uid = &object["metadata"]["uid"];
     json!({"apiVersion": object["apiVersion"], "kind": object["kind"], "name": name, "uid": uid})
 }
 
 async fn background_deletes_replica_sets(cluster: &Cluster) -> anyhow::Result<()> {
-    let (deployments, selector) = (cluster.of(DEPLOYMENT), cluster.selector());
+    let deployments = cluster.of(DEPLOYMENT);
+    let selector = cluster.selector();
     let made = deployments.create(&workload("web", &cluster.labels(), Some(2))).await?;
     cluster.of(REPLICA_SET).until_count(&selector, 1).await?;
     deployments.delete_by("web", &exactly(&made, PropagationPolicy::Background)).await?;
@@ -44,7 +46,8 @@ async fn background_deletes_replica_sets(cluster: &Cluster) -> anyhow::Result<()
 }
 
 async fn background_deletes_pods(cluster: &Cluster) -> anyhow::Result<()> {
-    let (controllers, selector) = (cluster.of(REPLICATION_CONTROLLER), cluster.selector());
+    let controllers = cluster.of(REPLICATION_CONTROLLER);
+    let selector = cluster.selector();
     let made = controllers.create(&controller("web", &cluster.labels(), 2)).await?;
     cluster.of(POD).until_count(&selector, 2).await?;
     controllers.delete_by("web", &exactly(&made, PropagationPolicy::Background)).await?;
@@ -53,7 +56,8 @@ async fn background_deletes_pods(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn foreground_keeps_the_owner(cluster: &Cluster) -> anyhow::Result<()> {
-    let (controllers, selector) = (cluster.of(REPLICATION_CONTROLLER), cluster.selector());
+    let controllers = cluster.of(REPLICATION_CONTROLLER);
+    let selector = cluster.selector();
     let made = controllers.create(&controller("web", &cluster.labels(), MANY as u32)).await?;
     cluster.of(POD).until_count(&selector, MANY).await?;
     let mut watch = controllers.watch_from_now(&selector).await?;
@@ -87,7 +91,9 @@ async fn a_circle_does_not_block(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn a_second_owner_keeps_dependents(cluster: &Cluster) -> anyhow::Result<()> {
-    let (controllers, pods, selector) = (cluster.of(REPLICATION_CONTROLLER), cluster.of(POD), cluster.selector());
+    let controllers = cluster.of(REPLICATION_CONTROLLER);
+    let pods = cluster.of(POD);
+    let selector = cluster.selector();
     let first = controllers.create(&controller("to-be-deleted", &cluster.labels(), MANY as u32)).await?;
     let second = controllers.create(&controller("to-stay", &json!({"role": "stays"}), 0)).await?;
     let made = pods.until_count(&selector, MANY).await?;
@@ -111,7 +117,9 @@ async fn a_second_owner_keeps_dependents(cluster: &Cluster) -> anyhow::Result<()
 }
 
 async fn orphan_keeps_replica_sets(cluster: &Cluster) -> anyhow::Result<()> {
-    let (deployments, sets, selector) = (cluster.of(DEPLOYMENT), cluster.of(REPLICA_SET), cluster.selector());
+    let deployments = cluster.of(DEPLOYMENT);
+    let sets = cluster.of(REPLICA_SET);
+    let selector = cluster.selector();
     let made = deployments.create(&workload("web", &cluster.labels(), Some(2))).await?;
     let set = sets.until_count(&selector, 1).await?.remove(0);
     cluster.of(POD).until_count(&selector, 2).await?;
@@ -127,7 +135,9 @@ async fn orphan_keeps_replica_sets(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn orphan_keeps_pods(cluster: &Cluster) -> anyhow::Result<()> {
-    let (controllers, pods, selector) = (cluster.of(REPLICATION_CONTROLLER), cluster.of(POD), cluster.selector());
+    let controllers = cluster.of(REPLICATION_CONTROLLER);
+    let pods = cluster.of(POD);
+    let selector = cluster.selector();
     let made = controllers.create(&controller("web", &cluster.labels(), MANY as u32)).await?;
     pods.until_count(&selector, MANY).await?;
     let mut watch = pods.watch_from_now(&selector).await?;

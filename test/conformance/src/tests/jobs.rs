@@ -82,7 +82,8 @@ async fn disruptions_ignored(cluster: &Cluster) -> anyhow::Result<()> {
     // Ready as soon as the trace is there.
     let probe = json!({"exec": {"command": ["sh", "-c", "ls /data/$JOB_COMPLETION_INDEX"]}, "periodSeconds": 1});
     pod["containers"][0]["readinessProbe"] = probe;
-    let (jobs, pods) = (cluster.of(JOB), cluster.of(POD));
+    let jobs = cluster.of(JOB);
+    let pods = cluster.of(POD);
     jobs.create(&job).await?;
     for pod in pods.until_count("job-name=job", 2).await? {
         let name = pod["metadata"]["name"].as_str().context("a name")?;

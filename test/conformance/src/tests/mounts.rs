@@ -66,7 +66,8 @@ async fn many(cluster: &Cluster) -> anyhow::Result<Case> {
     let case = (0..MANY).fold(Case::new("one"), volume);
     let controllers = cluster.of(REPLICATION_CONTROLLER);
     let mut replicated = controller("many", &cluster.labels(), PODS);
-    let (pod, template) = (case.object(), &mut replicated["spec"]["template"]["spec"]);
+    let pod = case.object();
+    let template = &mut replicated["spec"]["template"]["spec"];
     template["volumes"] = pod["spec"]["volumes"].clone();
     template["containers"][0]["volumeMounts"] = pod["spec"]["containers"][0]["volumeMounts"].clone();
     let created = controllers.create(&replicated).await?;

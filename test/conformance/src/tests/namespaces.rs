@@ -100,7 +100,8 @@ async fn delete_pods_first(cluster: &Cluster) -> anyhow::Result<()> {
     const FINALIZER: &str = "e2e.example.com/finalizer";
     let name = format!("{}-b", cluster.unique);
     cluster.namespace(&name).await?;
-    let (pods, maps) = (cluster.within(POD, &name), cluster.within(CONFIG_MAP, &name));
+    let pods = cluster.within(POD, &name);
+    let maps = cluster.within(CONFIG_MAP, &name);
     let mut held = pod("held", &json!({}));
     held["metadata"]["finalizers"] = json!([FINALIZER]);
     // Even a pod that has ended comes first, because its finalizer may need the other objects.

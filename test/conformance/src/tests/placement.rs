@@ -80,7 +80,8 @@ async fn is_unschedulable(cluster: &Cluster, spec: Value) -> anyhow::Result<()> 
 }
 
 async fn limit_range(cluster: &Cluster) -> anyhow::Result<()> {
-    let (ranges, pods) = (cluster.of(LIMIT_RANGE), cluster.of(POD));
+    let ranges = cluster.of(LIMIT_RANGE);
+    let pods = cluster.of(POD);
     let amounts = |cpu: &str, memory: &str| json!({"cpu": cpu, "memory": memory});
     let limits = |min: Value| {
         json!({"limits": [{
@@ -125,7 +126,8 @@ async fn resources_exceeded(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn node_selector_matches(cluster: &Cluster) -> anyhow::Result<()> {
     let nodes = cluster.of(NODE).items("").await?;
-    let (node, label) = (nodes[0]["metadata"]["name"].as_str().context("a name")?, format!("{}/x", cluster.unique));
+    let node = nodes[0]["metadata"]["name"].as_str().context("a name")?;
+    let label = format!("{}/x", cluster.unique);
     let set = async |value: Value| {
         cluster.of(NODE).patch(node, &json!({"metadata": {"labels": {label.clone(): value}}})).await
     };
@@ -160,8 +162,9 @@ async fn host_port_on_all_addresses(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn preemption(cluster: &Cluster) -> anyhow::Result<()> {
     let units = Units::add(cluster, 2).await?;
-    let (low, medium, high) =
-        (priority(cluster, 1).await?, priority(cluster, 100).await?, priority(cluster, 1000).await?);
+    let low = priority(cluster, 1).await?;
+    let medium = priority(cluster, 100).await?;
+    let high = priority(cluster, 1000).await?;
     units.run("low", 1, &low).await?;
     units.run("medium", 1, &medium).await?;
     units.run("high", 1, &high).await?;
@@ -186,7 +189,8 @@ async fn preemption_in_steps(cluster: &Cluster) -> anyhow::Result<()> {
     let sets = cluster.of(REPLICA_SET);
     let ready = |set: &Value| set["status"]["readyReplicas"] == 1;
     for (number, count) in [(1, 1), (2, 1), (3, 1), (4, 2)] {
-        let (name, labels) = (format!("rs-{number}"), json!({"app": format!("rs-{number}")}));
+        let name = format!("rs-{number}");
+        let labels = json!({"app": format!("rs-{number}")});
         let mut template = template(&labels, units.container(count));
         template["spec"]["priorityClassName"] = json!(priority(cluster, number).await?);
         let spec = json!({"replicas": 1, "selector": {"matchLabels": labels}, "template": template});
@@ -202,8 +206,10 @@ async fn preemption_in_steps(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn preemption_condition(cluster: &Cluster) -> anyhow::Result<()> {
-    let (units, pods) = (Units::add(cluster, 1).await?, cluster.of(POD));
-    let (low, high) = (priority(cluster, 1).await?, priority(cluster, 1000).await?);
+    let units = Units::add(cluster, 1).await?;
+    let pods = cluster.of(POD);
+    let low = priority(cluster, 1).await?;
+    let high = priority(cluster, 1000).await?;
     units.run("victim", 1, &low).await?;
     let finalizer = format!("{}/keep", cluster.unique);
     pods.patch("victim", &json!({"metadata": {"finalizers": [finalizer]}})).await?;

@@ -86,7 +86,8 @@ fn verified(token: &str, keys: &Value) -> anyhow::Result<Value> {
     let key = keys["keys"].as_array().into_iter().flatten().find(|key| key["kid"] == header["kid"]);
     let key = key.with_context(|| format!("{keys} MUST have the key {}", header["kid"]))?;
     let part = |name: &str| bytes(key[name].as_str().unwrap_or_default());
-    let (signed, signature) = (signed.as_bytes(), bytes(signature)?);
+    let signed = signed.as_bytes();
+    let signature = bytes(signature)?;
     let outcome = if header["alg"] == "RS256" {
         RsaPublicKeyComponents { n: part("n")?, e: part("e")? }.verify(&RSA_PKCS1_2048_8192_SHA256, signed, &signature)
     } else {

@@ -22,7 +22,8 @@ fn image(pod: &Value) -> &Value {
 }
 
 async fn lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
-    let (pods, selector) = (cluster.of(POD), cluster.selector());
+    let pods = cluster.of(POD);
+    let selector = cluster.selector();
     let mut watch = pods.watch_from_now(&selector).await?;
     let web = pod_spec(json!({"name": "web", "image": WEB}));
     pods.create(&json!({"metadata": {"name": "one", "labels": cluster.labels()}, "spec": web})).await?;

@@ -115,7 +115,8 @@ async fn status_changes(cluster: &Cluster) -> anyhow::Result<()> {
     let status = quotas.sub("status");
     let hard = |cpu: &str, memory: &str| json!({"cpu": cpu, "memory": memory});
     let mut watch = quotas.watch_from_now("").await?;
-    let (first, second) = (hard("500m", "500Mi"), hard("1", "1Gi"));
+    let first = hard("500m", "500Mi");
+    let second = hard("1", "1Gi");
     make(cluster, "quota", json!({"hard": first})).await?;
     let updated = status.change("quota", |q| q["status"] = json!({"hard": first})).await?;
     must(updated["status"]["hard"] == first, "the updated hard status MUST be found", &updated)?;

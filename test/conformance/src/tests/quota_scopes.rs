@@ -26,7 +26,8 @@ fn with_resources(name: &str, resources: Value) -> Value {
 }
 
 async fn best_effort(cluster: &Cluster) -> anyhow::Result<()> {
-    let (best, not_best) = ("quota-besteffort", "quota-not-besteffort");
+    let best = "quota-besteffort";
+    let not_best = "quota-not-besteffort";
     make(cluster, best, json!({"hard": {"pods": "5"}, "scopes": ["BestEffort"]})).await?;
     make(cluster, not_best, json!({"hard": {"pods": "5"}, "scopes": ["NotBestEffort"]})).await?;
     let one = json!({"pods": "1"});
@@ -36,7 +37,8 @@ async fn best_effort(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn terminating(cluster: &Cluster) -> anyhow::Result<()> {
-    let (ending, lasting) = ("quota-terminating", "quota-not-terminating");
+    let ending = "quota-terminating";
+    let lasting = "quota-not-terminating";
     let hard = json!({"pods": "5", "requests.cpu": "1", "requests.memory": "500Mi", "limits.cpu": "2", "limits.memory": "1Gi"});
     make(cluster, ending, json!({"hard": hard, "scopes": ["Terminating"]})).await?;
     make(cluster, lasting, json!({"hard": hard, "scopes": ["NotTerminating"]})).await?;

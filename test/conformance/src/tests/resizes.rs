@@ -84,6 +84,7 @@ async fn replaced(cluster: &Cluster) -> anyhow::Result<()> {
     let resize = cluster.of(POD).sub("resize");
     resize.change("one", |pod| pod["spec"]["containers"][0]["resources"] = after.clone()).await?;
     until(cluster, &[after]).await?;
-    let (through_resize, pod) = (resize.get("one").await?, cluster.of(POD).get("one").await?);
+    let through_resize = resize.get("one").await?;
+    let pod = cluster.of(POD).get("one").await?;
     must(through_resize["spec"] == pod["spec"], "both endpoints MUST show the same pod", &through_resize["spec"])
 }

@@ -15,7 +15,9 @@ fn name(object: &Value) -> anyhow::Result<&str> {
 }
 
 async fn lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
-    let (sets, revisions, selector) = (cluster.of(DAEMON_SET), cluster.of(CONTROLLER_REVISION), cluster.selector());
+    let sets = cluster.of(DAEMON_SET);
+    let revisions = cluster.of(CONTROLLER_REVISION);
+    let selector = cluster.selector();
     sets.create(&workload("web", &cluster.labels(), None)).await?;
     sets.until("web", "the daemon MUST run", |o| o["status"]["numberReady"].as_i64() >= Some(1)).await?;
     let first = revisions.until_count(&selector, 1).await?.remove(0);

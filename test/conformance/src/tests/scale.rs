@@ -11,7 +11,8 @@ tests!(scale: deployment, replica_set, stateful_set, replication_controller);
 
 /// Reads, updates and patches the scale of an object with one replica.
 async fn scale(cluster: &Cluster, kind: Kind, object: Value) -> anyhow::Result<()> {
-    let (workloads, scale) = (cluster.of(kind), cluster.of(kind).sub("scale"));
+    let workloads = cluster.of(kind);
+    let scale = cluster.of(kind).sub("scale");
     workloads.create(&object).await?;
     workloads.until("web", "the pod MUST run", |o| o["status"]["readyReplicas"] == 1).await?;
     let read = scale.get("web").await?;

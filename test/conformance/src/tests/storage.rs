@@ -32,7 +32,8 @@ async fn volume_and_claim_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn status(cluster: &Cluster, kind: Kind, mut object: Value, patch: Value, update: Value) -> anyhow::Result<()> {
-    let (objects, selector) = (cluster.of(kind), cluster.selector());
+    let objects = cluster.of(kind);
+    let selector = cluster.selector();
     object["metadata"] = json!({"name": cluster.unique, "labels": cluster.labels()});
     objects.create(&object).await?;
     let outcome = async {
@@ -51,8 +52,10 @@ async fn status(cluster: &Cluster, kind: Kind, mut object: Value, patch: Value, 
 
 async fn volume_and_claim_status(cluster: &Cluster) -> anyhow::Result<()> {
     let why = |text: &str| json!({"message": text, "reason": "E2E"});
-    let (patch, update) = (why("StatusPatched"), why("StatusUpdated"));
+    let patch = why("StatusPatched");
+    let update = why("StatusUpdated");
     status(cluster, PERSISTENT_VOLUME, volume(cluster), patch, update).await.context("the volume")?;
-    let (patch, update) = (conditions("StatusPatched"), conditions("StatusUpdated"));
+    let patch = conditions("StatusPatched");
+    let update = conditions("StatusUpdated");
     status(cluster, PERSISTENT_VOLUME_CLAIM, claim(cluster), patch, update).await.context("the claim")
 }

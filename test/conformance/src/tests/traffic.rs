@@ -27,7 +27,8 @@ async fn ask(visitor: &Visitor<'_>, protocol: &str, address: &str) -> anyhow::Re
 async fn reaches_pods(cluster: &Cluster, visitor: &Visitor<'_>, protocol: &str) -> anyhow::Result<()> {
     servers(cluster, "web", 2).await?;
     for pod in cluster.of(POD).items("app=web").await? {
-        let (name, ip) = (&pod["metadata"]["name"], pod["status"]["podIP"].as_str().context("an address")?);
+        let name = &pod["metadata"]["name"];
+        let ip = pod["status"]["podIP"].as_str().context("an address")?;
         eventually(async || {
             let reply = ask(visitor, protocol, &at(ip, 8080)).await?;
             ensure!(*name == reply, "{ip} belongs to {name}, but {reply} responded");

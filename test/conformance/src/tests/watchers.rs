@@ -139,7 +139,8 @@ async fn concurrent_watches_agree(cluster: &Cluster) -> anyhow::Result<()> {
     // Starts a new watch at every event of the first one. Each must continue like the first.
     let reader = async {
         let mut first = maps.watch("watch=order", &begin).await?;
-        let (mut events, mut others) = (Vec::<Event>::new(), Vec::new());
+        let mut events = Vec::<Event>::new();
+        let mut others = Vec::new();
         while events.len() < EVENTS {
             let event = first.next().await?;
             others.push(maps.watch("watch=order", event.version()).await?);

@@ -99,8 +99,8 @@ fn conditional(cluster: &Cluster, name: &str, expression: &str) -> Value {
 }
 
 async fn conditions(cluster: &Cluster, kind: Kind) -> anyhow::Result<()> {
-    let (configurations, first) =
-        (cluster.of(kind), conditional(cluster, "one", "object.metadata.namespace == 'production'"));
+    let configurations = cluster.of(kind);
+    let first = conditional(cluster, "one", "object.metadata.namespace == 'production'");
     let created = configurations.create(&first).await?;
     let at = |c: &Value| c["webhooks"][0]["matchConditions"].clone();
     must(at(&created) == at(&first), "conditions MUST be stored", &created)?;

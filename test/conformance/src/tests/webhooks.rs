@@ -91,7 +91,8 @@ async fn deny_custom_objects(cluster: &Cluster) -> anyhow::Result<()> {
     let rules = json!([rule(DENIED, &["CREATE", "UPDATE", "DELETE"])]);
     let webhook = extension.webhook("custom", "if/data/webhook/disallowed/deny", rules);
     extension.register(VALIDATING_WEBHOOKS, "one", vec![webhook]).await?;
-    let (objects, bad) = (cluster.of(DENIED), json!({"data": {"webhook": "disallowed"}}));
+    let objects = cluster.of(DENIED);
+    let bad = json!({"data": {"webhook": "disallowed"}});
     must_deny(objects.create(&named("bad", bad.clone())).await, "custom", "a custom object that is not allowed")?;
     objects.create(&named("good", json!({"data": {"webhook": "allowed"}}))).await?;
     must_deny(objects.patch("good", &bad).await, "custom", "a change to what is not allowed")?;
@@ -140,7 +141,8 @@ async fn honor_timeouts(cluster: &Cluster) -> anyhow::Result<()> {
             .into_iter()
             .enumerate()
     {
-        let (name, label) = (format!("slow-{i}"), json!({"slow": i.to_string()}));
+        let name = format!("slow-{i}");
+        let label = json!({"slow": i.to_string()});
         let mut webhook = extension.webhook("slow", "delay/5000/allow", json!([rule(CONFIG_MAP, &["CREATE"])]));
         webhook["timeoutSeconds"] = seconds.clone();
         webhook["failurePolicy"] = json!(policy);

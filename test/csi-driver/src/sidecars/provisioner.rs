@@ -100,7 +100,8 @@ async fn delete(sidecar: &Sidecar, volume: &PersistentVolume) -> anyhow::Result<
         ..Default::default()
     };
     sidecar.call(async |mut driver| driver.delete_volume(request).await, drop).await?;
-    let (volumes, name): (Api<PersistentVolume>, _) = (Api::all(sidecar.client.clone()), volume.name_any());
+    let volumes: Api<PersistentVolume> = Api::all(sidecar.client.clone());
+    let name = volume.name_any();
     volumes.delete(&name, &DeleteParams::default()).await?;
     let left: Vec<_> = volume.finalizers().iter().filter(|finalizer| *finalizer != FINALIZER).collect();
     let patch = json!({ "metadata": { "finalizers": left } });

@@ -29,14 +29,16 @@ pub async fn look(sidecar: &Sidecar) -> anyhow::Result<()> {
 }
 
 async fn resize(sidecar: &Sidecar, claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> anyhow::Result<()> {
-    let (wanted, status) = (claim.spec.clone().unwrap_or_default(), claim.status.clone().unwrap_or_default());
+    let wanted = claim.spec.clone().unwrap_or_default();
+    let status = claim.status.clone().unwrap_or_default();
     let spec = volume.spec.clone().unwrap_or_default();
     let storage = |amounts: Option<
         std::collections::BTreeMap<String, k8s_openapi::apimachinery::pkg::api::resource::Quantity>,
     >| {
         amounts.and_then(|amounts| amounts.get("storage").map(|quantity| quantity.0.clone())).unwrap_or_default()
     };
-    let (asked, has) = (storage(wanted.resources.and_then(|resources| resources.requests)), storage(status.capacity));
+    let asked = storage(wanted.resources.and_then(|resources| resources.requests));
+    let has = storage(status.capacity);
     let progress = status.allocated_resource_statuses.and_then(|all| all.get("storage").cloned());
     // Without a capacity, the claim is not bound. After the controller's part, the node continues.
     if has.is_empty() || bytes(&asked)? <= bytes(&has)? || progress.is_some_and(|at| at.starts_with("Node")) {

@@ -45,7 +45,8 @@ pub fn stay_on_a_live_server_ipv6() -> anyhow::Result<()> {
 fn move_in(families: Families, [vip, service, last]: [&'static str; 3]) -> anyhow::Result<()> {
     let ranges: String = families.flags().iter().map(|flag| format!(" {flag}")).collect();
     let flags = format!(" --vip {vip} --load-balancer-addresses {service}-{last}");
-    let (vip_url, service_url) = (at(vip, 6443), format!("http://{}/hostname", at(service, 80)));
+    let vip_url = at(vip, 6443);
+    let service_url = format!("http://{}/hostname", at(service, 80));
     explained(hosts_with(3, 1, families)?, |hosts| {
         let (servers, agent) = hosts.split_at_mut(3);
         start(servers, 3, &ranges)?;
@@ -101,10 +102,12 @@ fn moves_on(
     fail: Failure,
 ) -> anyhow::Result<()> {
     let holder = find_holder(servers, vip)?;
-    let (api, service) = (Client::start(api_client(target.clone())?), Client::start(web_client(service_url)));
+    let api = Client::start(api_client(target.clone())?);
+    let service = Client::start(web_client(service_url));
     let begun = Instant::now();
     fail(&mut servers[holder])?;
-    let (api, service) = (api.finish(begun)?, service.finish(begun)?);
+    let api = api.finish(begun)?;
+    let service = service.finish(begun)?;
     println!(
         "  longest time without a write: {:.2} s, without the Service: {:.2} s",
         api.as_secs_f64(),
@@ -131,7 +134,8 @@ fn find_holder(servers: &[Host], vip: &str) -> anyhow::Result<usize> {
 /// The holder restarts under requests to the virtual addresses and to its own. A connection to the Service outlives it.
 fn restart_is_unnoticed(servers: &mut [Host], vip: &str, service: &str) -> anyhow::Result<()> {
     let server = &mut servers[find_holder(servers, vip)?];
-    let (own, ended) = (server.address.clone(), AtomicBool::new(false));
+    let own = server.address.clone();
+    let ended = AtomicBool::new(false);
     let ask =
         |address: &str| shell(&format!("curl -gsSf -m 10 -H Host:web.example http://{}/hostname", at(address, 80)));
     let ask_all = || [vip, service, &own].into_iter().try_for_each(|address| ask(address).map(drop));
@@ -237,10 +241,13 @@ struct Client {
 
 impl Client {
     fn start(mut request: impl FnMut() -> bool + Send + 'static) -> Self {
-        let (successes, ended) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let (count, end) = (successes.clone(), ended.clone());
+        let successes = Arc::new(AtomicU64::new(0));
+        let ended = Arc::new(AtomicBool::new(false));
+        let count = successes.clone();
+        let end = ended.clone();
         let thread = std::thread::spawn(move || {
-            let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+            let mut last = Instant::now();
+            let mut longest = Duration::ZERO;
             while !end.load(Ordering::Relaxed) {
                 if request() {
                     longest = longest.max(last.elapsed());

@@ -28,7 +28,8 @@ pub fn hosts() -> anyhow::Result<Vec<Host>> {
 pub fn start(hosts: &mut [Host], server_flags: &str) -> anyhow::Result<()> {
     let flags = format!(" --vip={VIP} --load-balancer-addresses={LOAD_BALANCER_IP}/32{server_flags}");
     together::start(hosts, SERVERS, &flags)?;
-    let (k, limit) = (hosts[0].kubectl()?, Duration::from_secs(90));
+    let k = hosts[0].kubectl()?;
+    let limit = Duration::from_secs(90);
     k.until(limit, "get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
     k.apply(include_str!("application.yaml"))?;
     k.run("rollout status deployment/web statefulset/db --timeout=90s")?;

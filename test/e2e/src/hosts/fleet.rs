@@ -163,7 +163,8 @@ fn traces(hosts: &[Host]) -> anyhow::Result<String> {
 }
 
 fn unchanged(hosts: &[Host]) -> anyhow::Result<()> {
-    let (before, said) = (traces(hosts)?, cluster("plan")? + &cluster("apply")?);
+    let before = traces(hosts)?;
+    let said = cluster("plan")? + &cluster("apply")?;
     ensure!(
         said.matches("up to date").count() == 2 * hosts.len() && !said.contains("labels") && traces(hosts)? == before
     );
@@ -178,7 +179,8 @@ fn upgrade(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     let before = pods();
     let is_done = AtomicBool::new(false);
     let load = |ask: &dyn Fn() -> anyhow::Result<String>| {
-        let (mut count, mut failures) = (0, Vec::new());
+        let mut count = 0;
+        let mut failures = Vec::new();
         while !is_done.load(Ordering::Relaxed) {
             count += 1;
             failures.extend(ask().err().map(|error| format!("{error:#}")));
@@ -229,7 +231,8 @@ fn failed_start(hosts: &[Host], good: &str) -> anyhow::Result<()> {
 
 /// Kills each run, with its connections, when it begins with a further machine.
 fn interrupted(hosts: &[Host]) -> anyhow::Result<()> {
-    let (mut reached, deadline) = (Vec::new(), Instant::now() + LIMIT * 2);
+    let mut reached = Vec::new();
+    let deadline = Instant::now() + LIMIT * 2;
     loop {
         let mut run = start("apply")?;
         let next = loop {

@@ -64,7 +64,8 @@ pub struct Groups {
 
 impl Groups {
     pub fn make(name: &str) -> anyhow::Result<Self> {
-        let (mut tops, mut homes) = (Vec::new(), Vec::new());
+        let mut tops = Vec::new();
+        let mut homes = Vec::new();
         for hierarchy in Hierarchy::all()? {
             let top = hierarchy.path.join(format!("{PREFIX}{}-{name}", run()?));
             let home = if hierarchy.is_unified() { top.join(LEAF) } else { top.clone() };

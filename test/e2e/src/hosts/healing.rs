@@ -77,7 +77,8 @@ pub fn a_server_thaws() -> anyhow::Result<()> {
         let holder = "-n kube-system get lease kube-controller-manager -o 'jsonpath={.spec.holderIdentity}'";
         let holder = hosts[0].kubectl()?.run(holder)?;
         let at = hosts.iter().position(|host| holder.starts_with(&host.name)).unwrap_or(0);
-        let (frozen, k) = (&hosts[at], hosts[(at + 1) % 3].kubectl()?);
+        let frozen = &hosts[at];
+        let k = hosts[(at + 1) % 3].kubectl()?;
         let wait =
             |state: &str| k.run(&format!("wait --for=condition=Ready={state} node/{} --timeout=60s", frozen.name));
         frozen.signal("STOP")?;

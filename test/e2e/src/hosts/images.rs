@@ -31,7 +31,8 @@ pub fn stay_available() -> anyhow::Result<()> {
         start(hosts, 1, " --embedded-registry")?;
         let k = hosts[0].kubectl()?;
         let digest = registries.mirror.push(&Image::build("pinned:1", 1024)?, "pinned:1")?;
-        let (private, login) = (format!("{}/app:1", registries.of_pods.address), &registries.of_pods.address);
+        let private = format!("{}/app:1", registries.of_pods.address);
+        let login = &registries.of_pods.address;
         k.run(&format!("create secret docker-registry login --docker-server={login} --docker-username={USER} --docker-password={PASSWORD}"))?;
         let deployments = [
             ("mirrored", "registry.example/app:1".to_owned(), false),
@@ -77,7 +78,8 @@ pub fn stay_available() -> anyhow::Result<()> {
 }
 
 fn set_up(hosts: &[Host]) -> anyhow::Result<Registries> {
-    let (own, other) = (pki::Authority::generate("registries")?, pki::Authority::generate("others")?);
+    let own = pki::Authority::generate("registries")?;
+    let other = pki::Authority::generate("others")?;
     let all = Registries {
         mirror: Registry::start(5000, None)?,
         of_nodes: Registry::start(5001, Some(&own))?,
@@ -89,7 +91,8 @@ fn set_up(hosts: &[Host]) -> anyhow::Result<Registries> {
     for (number, (registry, name)) in names.into_iter().enumerate() {
         registry.push(&Image::build(&format!("app:{number}"), 3 << 20)?, name)?;
     }
-    let (mirror, tls) = (format!("http://{}", all.mirror.address), json!({"ca_file": "/etc/coracle/registries.crt"}));
+    let mirror = format!("http://{}", all.mirror.address);
+    let tls = json!({"ca_file": "/etc/coracle/registries.crt"});
     let file = json!({
         "mirrors": {
             "registry.example": {"endpoint": [mirror]},

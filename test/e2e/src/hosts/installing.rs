@@ -143,7 +143,8 @@ fn install(host: &Host, root: &Path) -> anyhow::Result<PathBuf> {
     let unit = fs::read_to_string(root.join("etc/systemd/system/coracle-agent.service"))?;
     ensure!(unit.contains("ExecStart=/usr/local/bin/coracle agent \"--node-label=a=b c\"\n"), "{unit}");
     ensure!(fs::read_to_string(root.join("etc/coracle/coracle-agent.env"))?.contains("CORACLE_TOKEN=K10secret"), "env");
-    let (killall, changed) = (unpacked.join("coracle-killall"), fs::read(unpacked.join("README.md"))?);
+    let killall = unpacked.join("coracle-killall");
+    let changed = fs::read(unpacked.join("README.md"))?;
     let good = fs::read(&killall)?;
     fs::write(&killall, changed)?;
     let refused = host.command(&script).env("DESTDIR", root).output()?;

@@ -62,7 +62,8 @@ fn refused_by(
 }
 
 fn bad_joins(hosts: &[Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
-    let (token, stranger) = (hosts[0].token()?, &hosts[2]);
+    let token = hosts[0].token()?;
+    let stranger = &hosts[2];
     let other = format!("K10{}::server:abc", "0".repeat(64));
     let elsewhere = format!("https://{}:6444", hosts[0].address);
     let agent_only = hosts[0].coracle("token create --ttl 10m")?;

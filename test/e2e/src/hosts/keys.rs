@@ -75,7 +75,8 @@ fn interrupted(hosts: &mut [Host]) -> anyhow::Result<()> {
     k.apply(&(0..SECRETS).map(secret).collect::<Vec<_>>().join("---\n"))?;
     let read = |host: &Host| host.kubectl()?.run("get secrets -o jsonpath={.items[*].data.key}");
     let before = read(&hosts[0])?;
-    let (command, victim) = (&hosts[0], &hosts[1]);
+    let command = &hosts[0];
+    let victim = &hosts[1];
     std::thread::scope(|scope| {
         let version = k.run("get secret s0 -o jsonpath={.metadata.resourceVersion}")?;
         // The kill may make it fail.
@@ -99,7 +100,8 @@ fn interrupted(hosts: &mut [Host]) -> anyhow::Result<()> {
 fn under_load(hosts: &[Host], work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
     k.run("create rolebinding edit --clusterrole=edit --serviceaccount=default:default")?;
-    let (token, authority) = (k.run("create token default")?, hosts[0].dir.join("old-ca.crt"));
+    let token = k.run("create token default")?;
+    let authority = hosts[0].dir.join("old-ca.crt");
     fs::write(&authority, k.run(r"get configmap kube-root-ca.crt -o 'jsonpath={.data.ca\.crt}'")?)?;
     let write = |server: &Host| {
         hosts[4].run(&format!(

@@ -239,7 +239,8 @@ fn ended_in_order(k: &Kubectl) -> anyhow::Result<()> {
     let status = ".status.containerStatuses[0]";
     // One of the two is set, depending on whether the container has started again.
     let finished = |pod: &str| field(pod, &format!("{status}.state{ended}}}{{{status}.lastState{ended}"));
-    let (plain, critical) = (finished("plain")?, finished("critical")?);
+    let plain = finished("plain")?;
+    let critical = finished("critical")?;
     ensure!(!plain.is_empty() && plain <= critical, "plain ended at {plain:?}, critical at {critical:?}");
     Ok(())
 }

@@ -22,7 +22,8 @@ pub fn end_with_a_token() -> anyhow::Result<()> {
     explained(hosts(2, 2)?, |hosts| {
         let agent = start(hosts)?;
         let pods = |hosts: &[Host]| hosts.iter().flat_map(pod_processes).collect::<Vec<_>>();
-        let (before, first_token) = (pods(hosts), hosts[0].token()?);
+        let before = pods(hosts);
+        let first_token = hosts[0].token()?;
         let saved = hosts[0].coracle("snapshot save")?;
         let deleted = hosts[0].coracle("token create")?;
         hosts[0].coracle(&format!("token delete {deleted}"))?;
@@ -66,7 +67,8 @@ fn start(hosts: &mut [Host]) -> anyhow::Result<String> {
     let k = super::joining::grow(&mut hosts[..2])?;
     hosts[0].coracle("server remove server-2")?;
     hosts[1].kill()?;
-    let (agent, token) = (format!("agent -s https://{}:6443", hosts[0].address), hosts[0].coracle("token create")?);
+    let agent = format!("agent -s https://{}:6443", hosts[0].address);
+    let token = hosts[0].coracle("token create")?;
     for host in &mut hosts[2..] {
         host.write("etc/token", &token)?;
         host.launch(&format!("{agent} --token-file /etc/coracle/token"))?;
@@ -83,7 +85,8 @@ fn start(hosts: &mut [Host]) -> anyhow::Result<String> {
 
 /// Without a token, the agent ends with the reason. It claims no join, blames no token, and tells systemd nothing.
 fn refuses_to_start(host: &mut Host, agent: &str) -> anyhow::Result<()> {
-    let (path, earlier) = (host.dir.join("notify"), fs::read_to_string(host.log_path())?.len());
+    let path = host.dir.join("notify");
+    let earlier = fs::read_to_string(host.log_path())?.len();
     let systemd = UnixDatagram::bind(&path)?;
     systemd.set_nonblocking(true)?;
     host.environment = vec![("NOTIFY_SOCKET", path.clone())];

@@ -19,7 +19,8 @@ const LOOPS_LIMIT: Duration = Duration::from_secs(20);
 pub fn a_server() -> anyhow::Result<()> {
     explained(hosts(3, 1)?, |hosts| {
         step("nodes are Ready", || start(hosts, 3, ""))?;
-        let (first, k) = (hosts[0].kubectl()?, hosts[1].kubectl()?);
+        let first = hosts[0].kubectl()?;
+        let k = hosts[1].kubectl()?;
         k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=4")?;
         k.run("expose deployment web --port=80 --target-port=8080")?;
         k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
@@ -114,7 +115,8 @@ fn agent_goes_on(k: &Kubectl, agent: &Host) -> anyhow::Result<()> {
     // Endpoints on the dead host remain until the cluster notices. The others respond.
     eventually(LIMIT, || agent.run(&format!("curl -sS -m 1 http://{address}/hostname")))?;
     let line = format!("-n kube-node-lease get lease {} -o 'jsonpath={{.spec.renewTime}}'", agent.name);
-    let (before, begun) = (k.run(&line)?, Instant::now());
+    let before = k.run(&line)?;
+    let begun = Instant::now();
     k.until(LIMIT, &line, |now| now != before).context("the agent's heartbeat")?;
     println!("  the agent's heartbeat: {:.1} s", begun.elapsed().as_secs_f64());
     let pod = k.run(&format!(

@@ -69,7 +69,8 @@ pub fn a_server_gives_way() -> anyhow::Result<()> {
 }
 
 fn gives_way(hosts: &[Host], percent: u8) -> anyhow::Result<()> {
-    let (lossy, k) = (&hosts[0], hosts[1].kubectl()?);
+    let lossy = &hosts[0];
+    let k = hosts[1].kubectl()?;
     k.run("create configmap counter")?;
     let holders = "-n kube-system get lease kube-scheduler kube-controller-manager -o jsonpath={..holderIdentity}";
     let roles = Roles::of(hosts)?;
@@ -97,7 +98,8 @@ fn gives_way(hosts: &[Host], percent: u8) -> anyhow::Result<()> {
             requests(WATCHED)
         );
     }
-    let (roles, leases) = (Roles::of(hosts)?, k.run(holders)?);
+    let roles = Roles::of(hosts)?;
+    let leases = k.run(holders)?;
     println!("  leader: {}, virtual addresses: {:?}, Leases: {leases}", roles.leader, roles.holders);
     let allowed = |failed: &Vec<u32>| failed.len() * 100 < FAILURES_MAX_PERCENT * requests(WATCHED) as usize;
     ensure!(late.iter().all(allowed), "too many requests failed");
@@ -114,7 +116,8 @@ pub fn roles_stay() -> anyhow::Result<()> {
     explained(super::hosts(SERVERS as u8, 0)?, |hosts| {
         step("nodes are Ready", || super::start(hosts, SERVERS, &format!(" --vip={VIP}")))?;
         for percent in PERCENTAGES {
-            let (before, _cables) = (Roles::of(hosts)?, BadCables::between_all(percent)?);
+            let before = Roles::of(hosts)?;
+            let _cables = BadCables::between_all(percent)?;
             sleep(REACTION);
             let settled = Roles::of(hosts)?;
             sleep(WATCHED * 2);
@@ -146,7 +149,8 @@ struct Roles {
 
 impl Roles {
     fn of(hosts: &[Host]) -> anyhow::Result<Self> {
-        let (mut logs, mut holders) = (String::new(), Vec::new());
+        let mut logs = String::new();
+        let mut holders = Vec::new();
         for server in &hosts[..SERVERS] {
             logs += &fs::read_to_string(server.log_path())?;
             if server.run("ip addr show dev eth0")?.contains(&format!(" {VIP}/")) {

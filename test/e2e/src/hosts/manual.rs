@@ -133,7 +133,9 @@ impl Manual {
 
 /// Returns the `sh` blocks of a page.
 fn commands(page: &str, text: &str) -> Vec<Block> {
-    let (mut blocks, mut heading, mut open) = (Vec::new(), String::new(), None::<String>);
+    let mut blocks = Vec::new();
+    let mut heading = String::new();
+    let mut open = None::<String>;
     for line in text.lines() {
         match (&mut open, line) {
             (None, "```sh") => open = Some(String::new()),
@@ -220,7 +222,8 @@ fn first_server(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
 }
 
 fn more_machines(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
-    let (server, address) = (&hosts[0], hosts[0].address.clone());
+    let server = &hosts[0];
+    let address = hosts[0].address.clone();
     let token = manual.follow(server, ("docs/cluster.md", "Add a server", 0), &[])?;
     let words = [("SERVER", address.as_str()), ("=TOKEN", &format!("={token}"))];
     manual.follow(&hosts[1], ("docs/cluster.md", "Add a server", 1), &words)?;
@@ -239,7 +242,8 @@ fn more_machines(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
 
 fn pending(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     const PAGE: &str = "docs/troubleshooting.md";
-    let (server, k) = (&hosts[0], hosts[0].kubectl()?);
+    let server = &hosts[0];
+    let k = hosts[0].kubectl()?;
     k.apply(STUCK)?;
     let told = eventually(LIMIT, || {
         let told = manual.follow(server, (PAGE, "A pod does not run", 0), &[("POD", "stuck")])?;

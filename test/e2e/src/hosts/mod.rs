@@ -310,7 +310,8 @@ impl Host {
 
     /// Ends all processes on the host at once. Its kernel keeps addresses, rules and mounts; see also `switch_off`.
     pub fn power_off(&mut self) -> anyhow::Result<()> {
-        let (holder, deadline) = (self.holder.id(), Instant::now() + STOP_LIMIT);
+        let holder = self.holder.id();
+        let deadline = Instant::now() + STOP_LIMIT;
         self.kill()?;
         while self.groups.kill_all_but(holder) > 0 {
             ensure!(Instant::now() < deadline, "processes of {} do not end", self.name);

@@ -69,7 +69,8 @@ pub fn alerts() -> anyhow::Result<()> {
         })?;
         step("a healthy cluster raises no alert", || {
             has_value("count(count_over_time(up[5m]) >= 15) == count(up)".to_owned())?;
-            let (down, raised) = (query("up == 0")?, query("max_over_time(ALERTS[20s])")?);
+            let down = query("up == 0")?;
+            let raised = query("max_over_time(ALERTS[20s])")?;
             ensure!(down.is_empty() && raised.is_empty(), "down: {down:?}; alerts: {raised:?}");
             Ok(())
         })?;
@@ -102,11 +103,13 @@ fn dashboard() -> anyhow::Result<Vec<String>> {
 
 /// The jobs that the Prometheus operator makes of a ServiceMonitor. It finds kubelets by their Nodes.
 fn jobs(monitor: &Value, access: &Value) -> Vec<Value> {
-    let (spec, name) = (&monitor["spec"], monitor["metadata"]["name"].as_str().unwrap_or_default());
+    let spec = &monitor["spec"];
+    let name = monitor["metadata"]["name"].as_str().unwrap_or_default();
     let of_service = |label: &str| format!("__meta_kubernetes_service_label_{}", label.replace(['.', '/', '-'], "_"));
     let keep = |label: String, value: &Value| json!({"action": "keep", "source_labels": [label], "regex": value});
     let job = |(at, endpoint): (usize, &Value)| {
-        let (mut discovery, mut steps) = (access.clone(), Vec::new());
+        let mut discovery = access.clone();
+        let mut steps = Vec::new();
         if name == "kubelet" {
             discovery["role"] = json!("node");
             steps.push(json!({"target_label": "job", "replacement": name}));
@@ -158,7 +161,8 @@ fn prometheus(server: &Host, k: &Kubectl, manifests: &Path) -> anyhow::Result<Ou
             items(&read(&file)?["spec"]["groups"]).map(|group| json!({"name": group["name"], "rules": group["rules"]})),
         );
     }
-    let (rules, config) = (work_dir().join("rules.yaml"), work_dir().join("prometheus.yaml"));
+    let rules = work_dir().join("rules.yaml");
+    let config = work_dir().join("prometheus.yaml");
     fs::write(&rules, json!({"groups": groups}).to_string())?;
     let global = json!({"scrape_interval": "3s", "evaluation_interval": "3s"});
     fs::write(&config, json!({"global": global, "rule_files": [rules], "scrape_configs": scrapes}).to_string())?;

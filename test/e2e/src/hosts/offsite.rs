@@ -66,7 +66,8 @@ pub fn restored() -> anyhow::Result<()> {
         // Only the archive has the new key and this Secret.
         hosts[0].coracle("secrets-encrypt rotate-keys")?;
         k.run("-n shop create secret generic late --from-literal=a=b")?;
-        let (state, moment) = (shop(&k)?, next_second());
+        let state = shop(&k)?;
+        let moment = next_second();
         k.run("delete namespace shop")?;
         let from_archive = |to: &str| format!("--to={to} --recovery-key={key}");
         step("a deleted namespace returns", || {
@@ -200,7 +201,8 @@ fn refusals(host: &Host, name: &str, key: &str) -> anyhow::Result<()> {
         &format!("snapshot restore --to=2999-01-01T00:00:00Z --recovery-key={key}"),
         &["the log archive ends at"],
     )?;
-    let (url, copy) = (format!("{BUCKET}/one/{name}.age"), work_dir().join("copy.age"));
+    let url = format!("{BUCKET}/one/{name}.age");
+    let copy = work_dir().join("copy.age");
     shell(&format!("curl -sSf -o {} {url}", copy.display()))?;
     // The format is that of age's own program.
     let plain = work_dir().join("copy").display().to_string();

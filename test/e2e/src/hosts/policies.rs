@@ -154,7 +154,8 @@ const DEFINITION: &str = "clusternetworkpolicies.policy.networking.k8s.io";
 
 /// Rules of administrators come before NetworkPolicies, or after them, from the moment when a user installs their definition.
 fn cluster_policies(k: &Kubectl) -> anyhow::Result<()> {
-    let (all, own) = (["prod/client", "prod/other", "dev/client"], ["prod/client", "prod/other"]);
+    let all = ["prod/client", "prod/other", "dev/client"];
+    let own = ["prod/client", "prod/other"];
     k.apply(&format!(
         "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\nmetadata:\n  name: {DEFINITION}\n  annotations: \
          {{api-approved.kubernetes.io: unapproved}}\nspec:\n  group: policy.networking.k8s.io\n  scope: Cluster\n  names: {{kind: \
@@ -209,7 +210,8 @@ fn gateway(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
 
 /// The usual exception from a closed egress: the DNS server, named by the labels of kube-dns.
 fn only_dns(k: &Kubectl) -> anyhow::Result<()> {
-    let (client, name) = ("prod/other", "http://web.prod.svc.cluster.local/hostname");
+    let client = "prod/other";
+    let name = "http://web.prod.svc.cluster.local/hostname";
     let address = format!("http://{}:8080/hostname", address(k, "prod/web")?);
     let resolves = |k: &Kubectl| succeeds(k, client, "timeout 2 nslookup web.prod.svc.cluster.local");
     k.run("-n prod delete networkpolicy --all")?;

@@ -28,7 +28,9 @@ pub(super) fn open_namespaces(name: &str, dir: &Path, groups: &Groups) -> anyhow
 
 impl Host {
     pub(super) fn connect(&self) -> anyhow::Result<()> {
-        let (pid, plug, mac) = (self.holder.id(), &self.plug, &self.mac);
+        let pid = self.holder.id();
+        let plug = &self.plug;
+        let mac = &self.mac;
         host::shell(&format!("ip link add {plug} type veth peer name eth0 address {mac} netns {pid}"))?;
         host::shell(&format!("ip link set {plug} master {SWITCH} up"))?;
         self.run("ip link set eth0 up")?;

@@ -27,7 +27,8 @@ pub struct Registry {
 impl Registry {
     /// With an authority, it has a certificate of that one and wants a login.
     pub fn start(port: u16, authority: Option<&pki::Authority>) -> anyhow::Result<Self> {
-        let (folder, address) = (host::work_dir().join(format!("registry-{port}")), format!("{GATEWAY}:{port}"));
+        let folder = host::work_dir().join(format!("registry-{port}"));
+        let address = format!("{GATEWAY}:{port}");
         fs::create_dir_all(&folder)?;
         let mut config =
             json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": folder}}, "http": {"addr": address}});
@@ -53,7 +54,8 @@ impl Registry {
 
     /// Uploads an image as `name`, and returns its digest there.
     pub fn push(&self, image: &Image, name: &str) -> anyhow::Result<String> {
-        let (layout, digest) = (image.0.display(), image.0.with_extension("digest"));
+        let layout = image.0.display();
+        let digest = image.0.with_extension("digest");
         let options =
             format!("--dest-tls-verify=false --dest-creds={USER}:{PASSWORD} --digestfile={}", digest.display());
         shell(&format!("skopeo --insecure-policy copy {options} oci:{layout} docker://{}/{name}", self.address))?;
@@ -76,7 +78,8 @@ impl Image {
     /// Random bytes make it differ from every other image.
     pub fn build(name: &str, random_bytes: u64) -> anyhow::Result<Self> {
         let layout = host::work_dir().join(format!("image-{}", name.replace([':', '/'], "-")));
-        let (root, part) = (layout.with_added_extension("root"), layout.with_added_extension("part"));
+        let root = layout.with_added_extension("root");
+        let part = layout.with_added_extension("part");
         [&root, &layout.join("blobs/sha256")].into_iter().try_for_each(fs::create_dir_all)?;
         fs::copy(host::repository().join("build/images/web"), root.join("web"))?;
         io::copy(&mut File::open("/dev/urandom")?.take(random_bytes), &mut File::create(root.join("random"))?)?;

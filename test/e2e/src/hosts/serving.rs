@@ -91,7 +91,8 @@ fn dns_endpoints(k: &Kubectl, count: usize) -> anyhow::Result<()> {
 /// The endpoint of kube-dns answers a node's address, and no unknown one.
 fn ignores_strangers(server: &Host) -> anyhow::Result<()> {
     traffic::from(&network(server), || {
-        let (stranger, node) = (UdpSocket::bind("127.0.0.2:0")?, UdpSocket::bind((server.address.as_str(), 0))?);
+        let stranger = UdpSocket::bind("127.0.0.2:0")?;
+        let node = UdpSocket::bind((server.address.as_str(), 0))?;
         for socket in [&stranger, &node] {
             socket.send_to(&[0; 12], "10.42.0.1:10053")?;
         }
@@ -126,7 +127,8 @@ fn without_dns(k: &Kubectl, server: &mut Host, agent: &mut Host) -> anyhow::Resu
 
 /// A pod asks without a pause while Coracle restarts. At first another program has the port of its DNS server.
 fn restart(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
-    let (pod, on_host) = (pod(agent)?, network(agent));
+    let pod = pod(agent)?;
+    let on_host = network(agent);
     let condition = |status| k.run(&format!("wait node/agent-1 --for=condition=DNSUnavailable={status} --timeout=30s"));
     std::thread::scope(|scope| {
         let (running, done) = std::sync::mpsc::channel::<()>();

@@ -200,7 +200,8 @@ fn processors(k: &Kubectl) -> anyhow::Result<()> {
     let all = allowed("old")?;
     sleeper(k, "alone", json!({}), json!({"resources": {"limits": {"cpu": "1", "memory": "20Mi"}}}))?;
     eventually(LIMIT, || {
-        let (own, shared) = (allowed("alone")?, allowed("old")?);
+        let own = allowed("alone")?;
+        let shared = allowed("old")?;
         ensure!(own.count_ones() == 1 && shared == all & !own, "{own:x} for one pod, {shared:x} for the others");
         Ok(())
     })?;

@@ -25,7 +25,8 @@ pub fn start(hosts: &[Host]) -> anyhow::Result<Vec<Outside>> {
         !Path::new("/sys/fs/cgroup/cgroup.controllers").exists(),
         "this scenario needs control groups of version 1"
     );
-    let ((user_key, user_public), (host_key, host_public)) = (new_key("user-key")?, new_key("host-key")?);
+    let (user_key, user_public) = new_key("user-key")?;
+    let (host_key, host_public) = new_key("host-key")?;
     let known = work_dir().join("known_hosts");
     fs::write(&known, format!("172.30.8.* {host_public}"))?;
     let options =
@@ -67,8 +68,8 @@ fn prepare(host: &Host, public_key: &str) -> anyhow::Result<()> {
         host.run(&format!("mount --bind {} {path}", source.display())).map(drop)
     };
     let log = host.log_path().display().to_string();
-    let (systemctl, journalctl) =
-        (include_str!("systemctl.py").replace("@LOG@", &log), format!("#!/bin/sh\ntail {log}\n"));
+    let systemctl = include_str!("systemctl.py").replace("@LOG@", &log);
+    let journalctl = format!("#!/bin/sh\ntail {log}\n");
     let users = "root:*:0:0::/run:/bin/sh\nadmin:*:4242:0::/run:/bin/sh\nsshd:*:4243:65534::/run:/bin/false\n";
     cover("/etc/passwd", &[("passwd", users, 0o644)])?;
     cover("/etc/hosts", &[("hosts", &format!("127.0.0.1 localhost {}\n", host.name), 0o644)])?;

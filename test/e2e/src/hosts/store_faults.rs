@@ -62,7 +62,8 @@ fn rolled_back(hosts: &mut [Host]) -> anyhow::Result<()> {
 
 fn full_disk(hosts: &mut [Host]) -> anyhow::Result<()> {
     shell(&hosts[0], &format!("! head -c 150M /dev/zero >{SERVER}/db/fill"))?;
-    let (k, file) = (hosts[1].kubectl()?, hosts[1].dir.join("large"));
+    let k = hosts[1].kubectl()?;
+    let file = hosts[1].dir.join("large");
     fs::write(&file, "x".repeat(1000 << 10))?;
     // More than the log has set aside.
     for number in 0..20 {

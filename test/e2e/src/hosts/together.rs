@@ -232,7 +232,8 @@ fn both_families_are_reached(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> 
 
 /// With `externalTrafficPolicy: Local` only the pod's node responds, and the pod sees the client's address.
 fn local_traffic_stays(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
-    let (here, there) = (&hosts[hosts.len() - 1], &hosts[hosts.len() - 2]);
+    let here = &hosts[hosts.len() - 1];
+    let there = &hosts[hosts.len() - 2];
     let node = format!(r#"{{"spec":{{"nodeName":"{}","terminationGracePeriodSeconds":0}}}}"#, here.name);
     k.run(&format!("run only --image=coracle.invalid/web:v1 --labels=app=only --overrides='{node}'"))?;
     k.run("wait --for=condition=Ready pod/only --timeout=60s")?;

@@ -113,8 +113,8 @@ pub fn balancers() -> anyhow::Result<()> {
         let k = hosts[0].kubectl_at(GATEWAY)?;
         for program in ["haproxy", "nginx"] {
             let block = page.split_once(&format!("```{program}\n")).and_then(|(_, rest)| rest.split_once("```"));
-            let (config, file) =
-                (block.context("the example")?.0.replace("192.0.2.", "172.30.8."), work_dir().join(program));
+            let config = block.context("the example")?.0.replace("192.0.2.", "172.30.8.");
+            let file = work_dir().join(program);
             let mut command = Command::new(program);
             if program == "nginx" {
                 let own = "load_module /usr/lib/nginx/modules/ngx_stream_module.so; daemon off; master_process off; \

@@ -28,7 +28,8 @@ pub fn from<T: Send>(process: &Path, work: impl FnOnce() -> anyhow::Result<T> + 
 
 /// Asks `web.example` at this address on a new connection, and returns the name of the pod that answered.
 pub fn ask(ip: &str, port: u16) -> anyhow::Result<String> {
-    let (address, mut response) = (SocketAddr::new(ip.parse()?, port), String::new());
+    let address = SocketAddr::new(ip.parse()?, port);
+    let mut response = String::new();
     let mut stream = TcpStream::connect_timeout(&address, LIMIT).with_context(|| format!("connecting to {address}"))?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.write_all(b"GET /hostname HTTP/1.1\r\nHost: web.example\r\nConnection: close\r\n\r\n")?;
@@ -41,7 +42,8 @@ pub fn ask(ip: &str, port: u16) -> anyhow::Result<String> {
 pub fn resolves(name: &str, ip: &str) -> anyhow::Result<()> {
     let mut query = Message::query();
     query.add_query(Query::query(Name::from_ascii(format!("{name}.default.svc.cluster.local."))?, RecordType::A));
-    let (socket, mut buffer) = (UdpSocket::bind("0.0.0.0:0")?, [0; 1500]);
+    let socket = UdpSocket::bind("0.0.0.0:0")?;
+    let mut buffer = [0; 1500];
     socket.set_read_timeout(Some(LIMIT))?;
     socket.connect(CLUSTER_DNS)?;
     socket.send(&query.to_vec()?)?;

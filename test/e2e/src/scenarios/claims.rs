@@ -85,7 +85,8 @@ pub fn keep_data(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "kept", |cluster| {
         let k = cluster.kubectl.clone();
         let folder = fresh_folder("kept")?;
-        let (host_path, local) = (folder.join("host-path"), folder.join("local"));
+        let host_path = folder.join("host-path");
+        let local = folder.join("local");
         fs::create_dir(&local)?;
         k.apply(&claim(
             "kept",

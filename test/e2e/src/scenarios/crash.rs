@@ -64,7 +64,8 @@ pub fn repeated_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
 async fn create_many(kubeconfig: std::path::PathBuf, round: usize, acknowledged: Acknowledged) -> anyhow::Result<()> {
     let api: Api<ConfigMap> = Api::namespaced(kube_client(&kubeconfig).await?, "crash");
     let creates = (0..CREATES).map(|i| {
-        let (api, acknowledged) = (api.clone(), acknowledged.clone());
+        let api = api.clone();
+        let acknowledged = acknowledged.clone();
         async move {
             let name = format!("r{round:02}-{i:04}");
             let map = ConfigMap {

@@ -104,7 +104,8 @@ impl Drop for Driver {
 
 /// Returns the loop devices of the driver's files.
 fn devices(state: &Path) -> String {
-    let (all, state) = (host::shell("losetup -a").unwrap_or_default(), state.display().to_string());
+    let all = host::shell("losetup -a").unwrap_or_default();
+    let state = state.display().to_string();
     all.lines().filter(|line| line.contains(&state)).map(|line| format!("{line}\n")).collect()
 }
 

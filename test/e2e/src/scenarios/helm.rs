@@ -34,7 +34,8 @@ impl Helm {
             .envs(["CACHE", "CONFIG", "DATA"].map(|kind| (format!("HELM_{kind}_HOME"), self.dir.join(kind))))
             .output()
             .context("helm")?;
-        let (text, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let text = String::from_utf8_lossy(&output.stdout);
+        let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "helm {line}: {} {}", error.trim(), text.trim());
         Ok(text.into_owned())
     }

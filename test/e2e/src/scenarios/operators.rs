@@ -184,7 +184,8 @@ async fn reconcile(
 
 /// Uses server-side apply, as kube-rs recommends.
 async fn apply(operator: &Operator, website: &DynamicObject) -> Result<Action, Failure> {
-    let (name, by) = (website.name_any(), PatchParams::apply("website-operator").force());
+    let name = website.name_any();
+    let by = PatchParams::apply("website-operator").force();
     let maps: Api<ConfigMap> = Api::namespaced(operator.client.clone(), "operators");
     let text = website.data["spec"]["text"].as_str().unwrap_or_default().to_owned();
     let mut map = ConfigMap { data: Some(BTreeMap::from([("text".to_owned(), text)])), ..ConfigMap::default() };

@@ -56,7 +56,8 @@ fn until_status(k: &Kubectl, pod: &str, field: &str, expected: &str) -> anyhow::
 
 pub fn of_claims(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "resources", |cluster| {
-        let (k, state) = (cluster.kubectl.clone(), host::work_dir().join("dra"));
+        let k = cluster.kubectl.clone();
+        let state = host::work_dir().join("dra");
         let root = host::work_dir().canonicalize()?.join("data/agent/kubelet");
         let _ = fs::remove_dir_all(&state);
         let arguments =

@@ -245,7 +245,9 @@ fn sign(k: &Kubectl, folder: &Path) -> anyhow::Result<()> {
     fs::write(folder.join("ca.pem"), authority.cert_pem())?;
     fs::write(folder.join("ca.key"), authority.key().to_pem())?;
     let at = |name: &str| folder.join(name).display().to_string();
-    let (request, ca, key) = (at("request"), at("ca.pem"), at("ca.key"));
+    let request = at("request");
+    let ca = at("ca.pem");
+    let key = at("ca.key");
     let chain =
         shell(&format!("openssl x509 -req -inform DER -in {request} -CA {ca} -CAkey {key} -set_serial 1 -days 1"))?;
     let leaf = pki::inspect::pem_blocks(&chain).first().and_then(|block| certificate_facts(&block.der));

@@ -61,7 +61,8 @@ fn split(fields: &mut Map<String, Value>) {
 }
 
 fn join(fields: &mut Map<String, Value>) {
-    let (host, port) = (fields.remove("host"), fields.remove("port"));
+    let host = fields.remove("host");
+    let port = fields.remove("port");
     if let (Some(Value::String(host)), Some(Value::String(port))) = (host, port) {
         fields.insert("hostPort".to_owned(), format!("{host}:{port}").into());
     }

@@ -76,7 +76,8 @@ pub async fn listen(port: &str) -> Result<(TcpListener, SocketAddr), String> {
 pub async fn run(listener: TcpListener, tls: Option<TlsAcceptor>, app: Arc<App>) {
     loop {
         let Ok((connection, _)) = listener.accept().await else { continue };
-        let (tls, app) = (tls.clone(), app.clone());
+        let tls = tls.clone();
+        let app = app.clone();
         // Ignore peers that disconnect or do not speak TLS.
         tokio::spawn(async move {
             let Some(tls) = tls else { return converse(connection, Peer::default(), app).await };
@@ -91,7 +92,8 @@ pub async fn run(listener: TcpListener, tls: Option<TlsAcceptor>, app: Arc<App>)
 
 async fn converse(connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, peer: Peer, app: Arc<App>) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let (peer, app) = (peer.clone(), app.clone());
+        let peer = peer.clone();
+        let app = app.clone();
         async move {
             let (parts, body) = request.into_parts();
             Ok::<_, Infallible>(match Limited::new(body, BODY_MAX).collect().await {

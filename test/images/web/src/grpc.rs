@@ -21,7 +21,8 @@ pub fn serve<T: Read + Write>(connection: &mut T, ready: impl Fn() -> bool) -> s
         let mut head = [0; 9];
         connection.read_exact(&mut head)?;
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
-        let (kind, flags) = (head[3], head[4]);
+        let kind = head[3];
+        let flags = head[4];
         let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]) & 0x7fff_ffff;
         if length > 1 << 20 {
             return Err(std::io::ErrorKind::InvalidData.into());

@@ -53,7 +53,8 @@ pub fn read_request(from: &mut impl Read) -> std::io::Result<Option<Request>> {
 
 /// Reads up to the empty line, byte by byte, to leave the rest unread.
 fn read_head(from: &mut impl Read) -> std::io::Result<Option<String>> {
-    let (mut head, mut byte) = (Vec::new(), [0]);
+    let mut head = Vec::new();
+    let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") {
         if from.read(&mut byte)? == 0 {
             return if head.is_empty() { Ok(None) } else { Err(std::io::ErrorKind::UnexpectedEof.into()) };
@@ -71,7 +72,8 @@ type Head = (String, String, Vec<(String, String)>);
 fn parse_head(head: &str) -> Option<Head> {
     let mut lines = head.split("\r\n");
     let mut first = lines.next()?.split(' ');
-    let (method, target) = (first.next()?.to_owned(), first.next()?.to_owned());
+    let method = first.next()?.to_owned();
+    let target = first.next()?.to_owned();
     let headers = lines.filter_map(|line| line.split_once(':'));
     Some((method, target, headers.map(|(n, v)| (n.to_owned(), v.trim().to_owned())).collect()))
 }

@@ -17,7 +17,9 @@ const REQUESTS: &str = "certificatesigningrequests";
 /// Returns true if the user may `verb` this signer or its whole domain (`example.com/*`).
 fn may(authorizer: &dyn Authorizer, a: &Attributes<'_>, verb: &str, signer: &str) -> bool {
     let asks = |name: &str| {
-        let (resource, subresource, namespace) = ("signers", "", "");
+        let resource = "signers";
+        let subresource = "";
+        let namespace = "";
         authorizer.is_allowed(&Permission { user: a.user, verb, group: GROUP, resource, subresource, namespace, name })
     };
     asks(signer) || signer.split_once('/').is_some_and(|(domain, _)| asks(&format!("{domain}/*")))

@@ -21,7 +21,8 @@ impl ResourceClaimStatus {
     /// Admission cannot tell a patch from an update, and the request's own verb is already authorized.
     fn allows(&self, a: &Attributes<'_>, prefix: &str, subresource: &str, namespace: &str, name: &str) -> bool {
         ["update", "patch"].iter().any(|verb| {
-            let (user, verb) = (a.user, &format!("{prefix}{verb}"));
+            let user = a.user;
+            let verb = &format!("{prefix}{verb}");
             self.0.is_allowed(&Permission {
                 user,
                 verb,
@@ -44,7 +45,8 @@ impl Plugin for ResourceClaimStatus {
         let Some((claim, old)) = claim.zip(old).filter(|_| a.is_sub(GROUP, "resourceclaims", "status")) else {
             return Ok(());
         };
-        let (mut errors, status) = (ErrorList::new(), Path::new("status"));
+        let mut errors = ErrorList::new();
+        let status = Path::new("status");
         let binds = claim.at("status/allocation") != old.at("status/allocation")
             || claim.array_at("status/reservedFor") != old.array_at("status/reservedFor");
         if binds && !self.allows(a, "", "binding", "", "") {
@@ -71,7 +73,8 @@ impl Plugin for ResourceClaimStatus {
 }
 
 fn changed_drivers<'a>(new: &'a Value, old: &'a Value) -> BTreeSet<&'a str> {
-    let (new, old) = (new.array_at("status/devices"), old.array_at("status/devices"));
+    let new = new.array_at("status/devices");
+    let old = old.array_at("status/devices");
     let changed =
         new.iter().filter(|device| !old.contains(device)).chain(old.iter().filter(|device| !new.contains(device)));
     changed.map(|device| device.str_at("driver")).collect()
@@ -107,7 +110,9 @@ mod tests {
             let request = ask(Operation::Update, GROUP, "resourceclaims").of("status").by(user);
             run(&ResourceClaimStatus(Arc::new(Allow(rights))), &request, new, Some(old)).is_ok()
         };
-        let (bare, own, other) = (claim(json!([])), claim(json!([{"driver": "d"}])), claim(json!([{"driver": "e"}])));
+        let bare = claim(json!([]));
+        let own = claim(json!([{"driver": "d"}]));
+        let other = claim(json!([{"driver": "e"}]));
         let local = &["associated-node:patch resourceclaims/d"];
         assert!(passes(local, "n", &own, &bare));
         assert!(

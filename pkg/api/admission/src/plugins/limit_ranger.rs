@@ -70,7 +70,8 @@ fn items<'a>(range: &'a Value, kind: &'static str) -> impl Iterator<Item = &'a V
 
 /// Sets missing requests and limits of containers, and lists them in an annotation of the pod.
 fn set_defaults(range: &Value, pod: &mut Value) {
-    let (mut requests, mut limits) = (Amounts::new(), Amounts::new());
+    let mut requests = Amounts::new();
+    let mut limits = Amounts::new();
     for item in items(range, "Container") {
         requests.extend(amounts(item.get("defaultRequest")));
         limits.extend(amounts(item.get("default")));

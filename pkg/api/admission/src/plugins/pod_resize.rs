@@ -32,9 +32,11 @@ impl Plugin for PodResizeValidator {
     fn validate(&self, a: &Attributes<'_>, pod: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
         let Some((pod, old)) = pod.zip(old) else { return Ok(()) };
         let Some(node) = node_of(&*self.0, a, pod, old)? else { return Ok(()) };
-        let (requests, allocatable) = (of_pod(pod, "requests"), amounts(node.at("status/allocatable")));
+        let requests = of_pod(pod, "requests");
+        let allocatable = amounts(node.at("status/allocatable"));
         let excess = |name: &str| {
-            let (asked, has) = (*requests.get(name)?, allocatable.get(name).copied().unwrap_or_default());
+            let asked = *requests.get(name)?;
+            let has = allocatable.get(name).copied().unwrap_or_default();
             let [requested, room] = [asked, has].map(|q| if name == "cpu" { q.milli_value() } else { q.value() });
             (asked > has).then(|| format!("{name}, requested: {requested}, allocatable: {room}"))
         };
@@ -72,7 +74,8 @@ impl Plugin for NodeDeclaredFeatureValidator {
         if missing.is_empty() {
             return Ok(());
         }
-        let (missing, node) = (missing.join(", "), node.name());
+        let missing = missing.join(", ");
+        let node = node.name();
         Err(a.forbidden(
             Some(pod),
             format!("pod update requires features {missing} which are not available on node {node:?}"),
@@ -99,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_resize_must_fit_the_node_and_its_features() {
-        let (resize, old) = (ask(Operation::Update, "", "pods").of("resize"), pod("1"));
+        let resize = ask(Operation::Update, "", "pods").of("resize");
+        let old = pod("1");
         passes(&PodResizeValidator(world(&[])), &resize, &pod("2"), Some(&old));
         let error = fails(&PodResizeValidator(world(&[])), &resize, &pod("3"), Some(&old));
         assert!(error.message().ends_with("cpu, requested: 3000, allocatable: 2000"), "{error}");

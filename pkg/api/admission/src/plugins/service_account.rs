@@ -183,7 +183,8 @@ fn secret_names(pod: &Value) -> Vec<(String, String)> {
         for container in pod.array_at(&format!("spec/{list}")) {
             let own = container.str_at("name");
             for env in container.array_at("env") {
-                let (name, variable) = (env.str_at("valueFrom/secretKeyRef/name"), env.str_at("name"));
+                let name = env.str_at("valueFrom/secretKeyRef/name");
+                let variable = env.str_at("name");
                 add(name, format!("{what} {own} with envVar {variable} referencing secret.secretName={name:?}"));
             }
             for from in container.array_at("envFrom") {

@@ -83,7 +83,8 @@ impl<R: Rules> Policies<R> {
         if bindings.is_empty() || exempt::from_policies(a.group, a.resource) {
             return Vec::new();
         }
-        let (bindings, mut active) = (self.bindings.of(bindings), Vec::new());
+        let bindings = self.bindings.of(bindings);
+        let mut active = Vec::new();
         for definition in &*self.definitions.of(self.reader.list(policies, "")) {
             let mut own = bindings.iter().filter(|binding| binding.policy == definition.name).peekable();
             if own.peek().is_none() {

@@ -164,7 +164,8 @@ fn id(invocation: &Invocation<Mutations>, params: &Params) -> String {
 /// One error for all failed policies.
 fn refusal(a: &Attributes<'_>, object: &Value, reports: Vec<Report>) -> ApiResult<()> {
     let Some(Report { message, reason }) = reports.first() else { return Ok(()) };
-    let (message, reason) = (message.clone(), *reason);
+    let message = message.clone();
+    let reason = *reason;
     let cause = |report: Report| Cause { reason: String::new(), message: report.message, field: String::new() };
     let details = a.forbidden(Some(object), "").details().cloned().unwrap_or_default();
     let details = Details { causes: reports.into_iter().map(cause).collect(), ..details };
@@ -181,7 +182,8 @@ impl Extension for MutatingPolicies {
         pass: &mut Reinvocation,
     ) -> ApiResult<bool> {
         let Some(object) = object else { return Ok(false) };
-        let (mut changed, mut reports) = (false, Vec::new());
+        let mut changed = false;
+        let mut reports = Vec::new();
         for active in self.0.active(a, Objects { new: Some(object), old }) {
             let invocation = match active {
                 Ok(invocation) => invocation,
@@ -193,7 +195,8 @@ impl Extension for MutatingPolicies {
                     continue;
                 }
             };
-            let (definition, binding) = (&invocation.definition, &invocation.binding);
+            let definition = &invocation.definition;
+            let binding = &invocation.binding;
             for params in &invocation.params {
                 let id = id(&invocation, params);
                 if !pass.is_due(&id) {

@@ -52,8 +52,8 @@ impl Rules for Validations {
 
     fn compile(spec: &Value, scope: &Scope) -> Result<Self, CompileError> {
         let validation = |validation: &Value| {
-            let (expression, message) =
-                (validation.str_at("expression"), validation.str_at("messageExpression").trim());
+            let expression = validation.str_at("expression");
+            let message = validation.str_at("messageExpression").trim();
             Ok(Validation {
                 expression: expression.trim().to_owned(),
                 program: scope.program(expression, &[Type::Bool])?,
@@ -130,7 +130,8 @@ fn judge(definition: &Definition<Validations>, ground: &Ground<'_>) -> Vec<Objec
     }
     let variables = ground.variables(&definition.variables);
     let mut budget = Budget::new(Budget::REQUEST_MAX);
-    let (mut objections, mut failed) = (Vec::new(), Vec::new());
+    let mut objections = Vec::new();
+    let mut failed = Vec::new();
     for (index, validation) in validations.iter().enumerate() {
         match validation.program.run(&variables, &mut budget) {
             Ok(value) if value.as_bool() == Some(true) => {}
@@ -201,7 +202,8 @@ impl ValidatingPolicies {
         invocation: &Invocation<Validations>,
     ) -> ApiResult<Vec<Refusal>> {
         let Invocation { definition, binding, served, params } = invocation;
-        let (policy, name) = (&definition.name, &binding.name);
+        let policy = &definition.name;
+        let name = &binding.name;
         let mut refusals = Vec::new();
         if params.is_empty() {
             return Ok(refusals);

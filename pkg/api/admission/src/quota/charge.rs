@@ -123,7 +123,8 @@ impl ResourceQuota {
     /// The quota with a status that matches its spec. A new or changed quota applies at once, before a controller has
     /// updated its status.
     fn observed<'q>(&self, quota: &'q Value) -> Cow<'q, Value> {
-        let (wanted, hard) = (amounts(quota.at("spec/hard")), amounts(quota.at("status/hard")));
+        let wanted = amounts(quota.at("spec/hard"));
+        let hard = amounts(quota.at("status/hard"));
         let used = amounts(quota.at("status/used"));
         let fits = wanted == hard && hard.keys().all(|name| used.contains_key(name));
         if fits { Cow::Borrowed(quota) } else { Cow::Owned(self.counted(quota)) }
@@ -177,7 +178,8 @@ fn is_counted(a: &Attributes<'_>, new: &Value, old: Option<&Value>) -> bool {
 
 /// Returns upstream's error if the charge would exceed the quota.
 fn check(a: &Attributes<'_>, new: &Value, quota: &Value, delta: &Amounts) -> ApiResult<()> {
-    let (hard, used) = (amounts(quota.at("status/hard")), amounts(quota.at("status/used")));
+    let hard = amounts(quota.at("status/hard"));
+    let used = amounts(quota.at("status/used"));
     let exceeded: BTreeSet<String> = delta
         .iter()
         .filter(|(name, delta)| {

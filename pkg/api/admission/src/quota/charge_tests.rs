@@ -95,7 +95,8 @@ async fn refused_dry_and_empty_charges_write_nothing() {
 async fn writers_of_a_namespace_take_turns() {
     let world = World::new([quota("q", json!({"pods": "2"}), json!({"pods": "0"}))]);
     let plugin = ResourceQuota::new(world);
-    let (asked, first) = (create("a"), pod("a"));
+    let asked = create("a");
+    let first = pod("a");
     let held = plugin.charge(&asked.attributes(), &first, None).await.unwrap();
     let attributes = asked.attributes();
     let mut second = std::pin::pin!(plugin.charge(&attributes, &first, None));

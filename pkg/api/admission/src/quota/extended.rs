@@ -68,7 +68,8 @@ mod tests {
         let spec = json!({"devices": {"requests": [{"exactly": {"deviceClassName": "gpu", "count": 2}}]}});
         let metadata =
             json!({"annotations": {CLAIM_ANNOTATION: "true"}, "ownerReferences": [{"controller": true, "uid": "p"}]});
-        let (plain, generated) = (json!({"spec": spec}), json!({"metadata": metadata, "spec": spec}));
+        let plain = json!({"spec": spec});
+        let generated = json!({"metadata": metadata, "spec": spec});
         let used = |claims: &[&Value]| shown(&extended_usage(claims.iter().copied(), &classes, &pods, 0));
         assert_eq!(used(&[&plain]), "requests.a.io/gpu=2,requests.deviceclass.resource.kubernetes.io/gpu=2");
         assert_eq!(used(&[&generated]), "requests.a.io/gpu=0,requests.deviceclass.resource.kubernetes.io/gpu=2");

@@ -150,7 +150,8 @@ fn add_compute(used: &mut Amounts, requests: &Amounts, limits: &Amounts) {
 fn add_service(used: &mut Amounts, service: &Value) {
     let ports = service.array_at("spec/ports");
     let count = |n: usize| Quantity::new(i64::try_from(n).unwrap_or(i64::MAX), Format::DecimalSi);
-    let (mut node_ports, mut balancers) = (0, 0);
+    let mut node_ports = 0;
+    let mut balancers = 0;
     match service.str_at("spec/type") {
         "NodePort" => node_ports = ports.len(),
         "LoadBalancer" => {

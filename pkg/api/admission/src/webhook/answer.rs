@@ -92,7 +92,8 @@ fn check_kind(tree: &Value, version: ReviewVersion) -> Result<(), String> {
             return Err(unreadable(format!("{} into Go struct field .{name} of type string", go_kind(other))));
         }
     }
-    let (api_version, kind) = (tree.str_at("apiVersion"), tree.str_at("kind"));
+    let api_version = tree.str_at("apiVersion");
+    let kind = tree.str_at("kind");
     let expected = format!("admission.k8s.io/{}", version.name());
     if (api_version.is_empty() || api_version == expected) && matches!(kind, "" | "AdmissionReview") {
         return Ok(());
@@ -105,7 +106,8 @@ fn check_kind(tree: &Value, version: ReviewVersion) -> Result<(), String> {
         _ => false,
     };
     Err(if known {
-        let (from, to) = (&given.version, version.name());
+        let from = &given.version;
+        let to = version.name();
         format!("converting ({from}.{kind}) to ({to}.AdmissionReview): unknown conversion")
     } else {
         format!("no kind {kind:?} is registered for version \"{given}\" in scheme \"pkg/util/webhook/client.go:71\"")
@@ -162,7 +164,8 @@ fn check_types(review: &Value) -> Result<(), String> {
 
 /// Requirements of `v1` that `v1beta1` did not have.
 fn check(review: &Value, response: &Value, question: Question<'_>) -> Result<(), String> {
-    let (wanted, uid) = (question.uid, response.str_at("uid"));
+    let wanted = question.uid;
+    let uid = response.str_at("uid");
     if uid != wanted {
         return Err(format!("expected response.uid={wanted:?}, got {uid:?}"));
     }

@@ -58,7 +58,8 @@ impl Kind {
 
 impl Webhooks {
     pub fn new(reader: Arc<dyn Reader>, authorizer: Arc<dyn Authorizer>, caller: Arc<dyn Caller>) -> Self {
-        let (mutating, validating) = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations");
+        let mutating = "mutatingwebhookconfigurations";
+        let validating = "validatingwebhookconfigurations";
         Self { reader, authorizer, caller, mutating: Kind::new(mutating), validating: Kind::new(validating) }
     }
 
@@ -76,7 +77,8 @@ impl Webhooks {
         let Some(served) = hook.matcher.find(a, objects, &*self.reader)? else { return Ok(None) };
         let shown = Shown::of(a.versions, objects, &served.kind).await?;
         let mut view = View { about: Value::Object(describe(a, &served)), kind: served.kind, shown };
-        let (objects, request) = (view.shown.objects(), &view.about);
+        let objects = view.shown.objects();
+        let request = &view.about;
         let subject = Subject { a, objects, request, params: None, authorizer: &*self.authorizer };
         match hook.conditions.hold(subject) {
             Ok(true) => {

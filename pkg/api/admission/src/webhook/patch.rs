@@ -127,7 +127,8 @@ fn apply(operation: &Value, object: &mut Value, copied: &mut usize) -> Result<()
         }
         "replace" => replace(object, text("path")?, value()),
         "move" => {
-            let (from, path) = (text("from")?, text("path")?);
+            let from = text("from")?;
+            let path = text("path")?;
             let missing = || JsonPatchError::Missing("move", "from path", from.to_owned());
             let (owner, key) = find(object, from).ok_or_else(missing)?;
             let moved = remove(owner, &key).map_err(|why| JsonPatchError::Element("move", key, why))?;
@@ -135,7 +136,8 @@ fn apply(operation: &Value, object: &mut Value, copied: &mut usize) -> Result<()
             add(object, path, moved, || JsonPatchError::Missing("move", "destination path", path.to_owned()), failed)
         }
         "copy" => {
-            let (from, path) = (text("from")?, text("path")?);
+            let from = text("from")?;
+            let path = text("path")?;
             let missing = || JsonPatchError::Missing("copy", "from path", from.to_owned());
             let (owner, key) = find(object, from).ok_or_else(missing)?;
             let value = get(owner, &key).map_err(|why| JsonPatchError::CopySource(from.to_owned(), why))?;

@@ -27,7 +27,8 @@ impl Failure {
 
 /// The error for a refusal with this `status`, which may be empty.
 pub fn denied(name: &str, status: &Value) -> ApiError {
-    let (message, reason) = (status.str_at("message"), status.str_at("reason"));
+    let message = status.str_at("message");
+    let reason = status.str_at("reason");
     let why = match (message, reason) {
         ("", "") => " without explanation".to_owned(),
         ("", why) | (why, _) => format!(": {why}"),

@@ -12,7 +12,8 @@ use crate::tree::Tree;
 
 pub fn validate(binding: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), binding.field("spec"));
+    let at = Path::new("spec");
+    let spec = binding.field("spec");
     check::required_text(&mut errors, &at, spec, "policyName", is_dns1123_subdomain);
     if spec.has("paramRef") {
         parameters(&mut errors, &at.child("paramRef"), spec.field("paramRef"));
@@ -28,7 +29,8 @@ pub fn validate(binding: &Object) -> ErrorList {
 
 fn parameters(errors: &mut ErrorList, at: &Path, reference: &Value) {
     const EXCLUSIVE: &str = "name and selector are mutually exclusive";
-    let (name, selects) = (reference.text("name"), reference.has("selector"));
+    let name = reference.text("name");
+    let selects = reference.has("selector");
     if !name.is_empty() {
         check::text(errors, at, "name", name, is_path_segment_name);
     }

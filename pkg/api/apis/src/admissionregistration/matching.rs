@@ -79,7 +79,8 @@ fn resource_names(errors: &mut ErrorList, at: &Path, rule: &Value) {
     if list.is_empty() {
         errors.push(Error::required(at, ""));
     }
-    let (mut all_parts_of, mut part_of_all) = (Vec::new(), Vec::new());
+    let mut all_parts_of = Vec::new();
+    let mut part_of_all = Vec::new();
     for (i, name) in list.iter().enumerate() {
         if name.is_empty() {
             errors.push(Error::required(&at.index(i), ""));

@@ -24,12 +24,14 @@ pub fn default(policy: &mut Object) {
 /// `old` is the policy before an update: expressions of an unchanged spec are not checked again.
 pub fn validate(policy: &Object, old: Option<&Object>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), policy.field("spec"));
+    let at = Path::new("spec");
+    let spec = policy.field("spec");
     check::choice(&mut errors, &at, spec, "failurePolicy", &["Fail", "Ignore"]);
     if spec.has("paramKind") {
         parameter_kind(&mut errors, &at.child("paramKind"), spec.field("paramKind"));
     }
-    let (constraints_at, constraints) = (at.child("matchConstraints"), spec.field("matchConstraints"));
+    let constraints_at = at.child("matchConstraints");
+    let constraints = spec.field("matchConstraints");
     if constraints.is_null() {
         errors.push(Error::required(&constraints_at, ""));
     } else {
@@ -38,10 +40,11 @@ pub fn validate(policy: &Object, old: Option<&Object>) -> ErrorList {
             errors.push(Error::required(&constraints_at.child("resourceRules"), ""));
         }
     }
-    let (is_new, is_validating) =
-        (old.is_none_or(|old| old.field("spec") != spec), policy.kind() == "ValidatingAdmissionPolicy");
+    let is_new = old.is_none_or(|old| old.field("spec") != spec);
+    let is_validating = policy.kind() == "ValidatingAdmissionPolicy";
     if is_new {
-        let (at, params) = (at.child("matchConditions"), spec.has("paramKind"));
+        let at = at.child("matchConditions");
+        let params = spec.has("paramKind");
         matching::conditions(&mut errors, &at, spec.list("matchConditions"), params);
     }
     let is_long = is_new && spec.list("variables").len() > VARIABLES_MAX;
@@ -64,7 +67,8 @@ pub fn validate(policy: &Object, old: Option<&Object>) -> ErrorList {
 type Cel<'a> = Option<&'a expressions::Policy>;
 
 fn parameter_kind(errors: &mut ErrorList, at: &Path, parameters: &Value) {
-    let (path, text) = (at.child("apiVersion"), parameters.text("apiVersion"));
+    let path = at.child("apiVersion");
+    let text = parameters.text("apiVersion");
     let (group, version) = text.split_once('/').unwrap_or(("", text));
     let mut joined = |value: &str, reasons: Vec<String>| {
         if !reasons.is_empty() {
@@ -102,7 +106,8 @@ fn validate_variable(errors: &mut ErrorList, at: &Path, variable: &Value, compil
     } else if !cel::is_identifier(name) {
         errors.push(Error::invalid(&at.child("name"), name, "name is not a valid CEL identifier"));
     }
-    let (at, expression) = (at.child("expression"), variable.text("expression"));
+    let at = at.child("expression");
+    let expression = variable.text("expression");
     if expression.trim().is_empty() {
         errors.push(Error::required(&at, "expression is not specified"));
     } else if let Some(compiler) = compiler {
@@ -112,7 +117,8 @@ fn validate_variable(errors: &mut ErrorList, at: &Path, variable: &Value, compil
 
 fn validations(errors: &mut ErrorList, at: &Path, policy: &Object, cel: Cel<'_>) {
     let spec = policy.field("spec");
-    let (rules, notes) = (spec.list("validations"), spec.list("auditAnnotations"));
+    let rules = spec.list("validations");
+    let notes = spec.list("auditAnnotations");
     if rules.is_empty() && notes.is_empty() {
         for field in ["validations", "auditAnnotations"] {
             let why = "validations or auditAnnotations must contain at least one item";
@@ -151,7 +157,8 @@ fn validation(errors: &mut ErrorList, at: &Path, rule: &Value, cel: Cel<'_>) {
 fn audit_annotations(errors: &mut ErrorList, at: &Path, policy: &Object, cel: Cel<'_>) {
     const COUNT_MAX: usize = 20;
     const EXPRESSION_MAX: usize = 5 * 1024;
-    let (name, spec) = (policy.name(), policy.field("spec"));
+    let name = policy.name();
+    let spec = policy.field("spec");
     let list = spec.list("auditAnnotations");
     if list.len() > COUNT_MAX {
         let why = format!("must not have more than {COUNT_MAX} auditAnnotations");
@@ -200,7 +207,8 @@ fn validate_mutation(errors: &mut ErrorList, at: &Path, mutation: &Value, cel: C
         "JSONPatch" => ("jsonPatch", "applyConfiguration"),
         _ => return check::choice(errors, at, mutation, "patchType", &["ApplyConfiguration", "JSONPatch"]),
     };
-    let (expression_at, expression) = (at.child(wanted).child("expression"), mutation.field(wanted).text("expression"));
+    let expression_at = at.child(wanted).child("expression");
+    let expression = mutation.field(wanted).text("expression");
     if !mutation.has(wanted) {
         errors.push(Error::required(&at.child(wanted), format!("must be specified when patchType is {kind}")));
     } else if expression.trim().is_empty() {

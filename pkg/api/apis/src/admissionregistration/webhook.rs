@@ -102,7 +102,8 @@ fn one_webhook(errors: &mut ErrorList, at: &Path, webhook: &Value, rules: Rules)
         check::label_selector(errors, &at.child(selector), webhook.field(selector));
     }
     check::optional_choice(errors, at, webhook, "reinvocationPolicy", &["IfNeeded", "Never"]);
-    let (at, config) = (at.child("clientConfig"), webhook.field("clientConfig"));
+    let at = at.child("clientConfig");
+    let config = webhook.field("clientConfig");
     client_config(errors, &at, config, "exactly one of url or service is required");
 }
 

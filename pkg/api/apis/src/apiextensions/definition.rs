@@ -95,7 +95,8 @@ fn store_versions(definition: &mut Object) {
 /// `old` is the definition before an update.
 fn validate(definition: &Object, old: Option<&Object>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), definition.field("spec"));
+    let at = Path::new("spec");
+    let spec = definition.field("spec");
     let names_at = at.child("names");
     if old.is_none() {
         own_name(&mut errors, definition);
@@ -154,7 +155,8 @@ fn label(errors: &mut ErrorList, at: &Path, text: &str) {
 }
 
 fn versions(errors: &mut ErrorList, at: &Path, spec: &Value, old: Option<&Value>) {
-    let (list, list_at) = (spec.list("versions"), at.child("versions"));
+    let list = spec.list("versions");
+    let list_at = at.child("versions");
     if list.len() > VERSIONS_MAX && old.is_none_or(|old| old.list("versions").len() < list.len()) {
         return errors.push(Error::too_many(&list_at, list.len(), VERSIONS_MAX));
     }
@@ -214,7 +216,8 @@ const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 fn conversion(errors: &mut ErrorList, at: &Path, conversion: &Value, old: Option<&Value>) {
     check::choice(errors, at, conversion, "strategy", &["None", "Webhook"]);
     let webhook = conversion.field("webhook");
-    let (config_at, versions_at) = (at.child("webhookClientConfig"), at.child("conversionReviewVersions"));
+    let config_at = at.child("webhookClientConfig");
+    let versions_at = at.child("conversionReviewVersions");
     if conversion.text("strategy") != "Webhook" {
         let why = "should not be set when strategy is not set to Webhook";
         if webhook.has("clientConfig") {
@@ -256,7 +259,9 @@ fn conversion(errors: &mut ErrorList, at: &Path, conversion: &Value, old: Option
 
 fn immutable(errors: &mut ErrorList, at: &Path, spec: &Value, old: &Object) {
     let before = old.field("spec");
-    let (names_at, names, names_before) = (at.child("names"), spec.field("names"), before.field("names"));
+    let names_at = at.child("names");
+    let names = spec.field("names");
+    let names_before = before.field("names");
     if is_true(old.array_at("status/conditions"), "Established") {
         check::immutable(errors, at, spec, before, "scope");
         check::immutable(errors, &names_at, names, names_before, "kind");

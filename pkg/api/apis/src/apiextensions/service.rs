@@ -72,8 +72,10 @@ fn prepare_service(service: &mut Object) {
 
 fn validate(service: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), service.field("spec"));
-    let (version, group) = (spec.text("version"), spec.text("group"));
+    let at = Path::new("spec");
+    let spec = service.field("spec");
+    let version = spec.text("version");
+    let group = spec.text("group");
     let expected = format!("{version}.{group}");
     if service.name() != expected {
         let why = format!("must be `spec.version+\".\"+spec.group`: {expected:?}");
@@ -106,7 +108,8 @@ fn validate(service: &Object) -> ErrorList {
 
 /// Checks the Service that serves the group version. Without one, this server does.
 fn target(errors: &mut ErrorList, at: &Path, spec: &Value) {
-    let (bundle, insecure) = (spec.text("caBundle"), spec.flag("insecureSkipTLSVerify"));
+    let bundle = spec.text("caBundle");
+    let insecure = spec.flag("insecureSkipTLSVerify");
     let service = spec.field("service");
     if service.is_null() {
         if !bundle.is_empty() {

@@ -109,7 +109,9 @@ fn columns(errors: &mut ErrorList, at: &Path, columns: &Value) {
         let at = at.index(i);
         let one_of = |known: &[&str]| format!("must be one of {}", known.join(","));
         check::required(errors, &at, column, "name");
-        let (kind, format, path) = (column.text("type"), column.text("format"), column.text("jsonPath"));
+        let kind = column.text("type");
+        let format = column.text("format");
+        let path = column.text("jsonPath");
         if kind.is_empty() {
             errors.push(Error::required(&at.child("type"), one_of(TYPES)));
         } else if !TYPES.contains(&kind) {
@@ -130,14 +132,16 @@ fn columns(errors: &mut ErrorList, at: &Path, columns: &Value) {
 /// fields without a schema.
 fn selectable(errors: &mut ErrorList, at: &Path, version: &Value, why: &str) {
     const FIELDS_MAX: usize = 8;
-    let (schema, fields) = (version.field("schema").field("openAPIV3Schema"), version.list("selectableFields"));
+    let schema = version.field("schema").field("openAPIV3Schema");
+    let fields = version.list("selectableFields");
     if schema.is_null() && !fields.is_empty() {
         errors.push(Error::invalid(at, "", why));
         return;
     }
     let mut seen = std::collections::BTreeSet::new();
     for (i, field) in fields.iter().enumerate() {
-        let (at, path) = (at.index(i).child("jsonPath"), field.text("jsonPath"));
+        let at = at.index(i).child("jsonPath");
+        let path = field.text("jsonPath");
         if path.is_empty() {
             errors.push(Error::required(&at, ""));
             continue;

@@ -92,8 +92,10 @@ fn prepare_for_update(new: &mut Object, old: &Object) {
 
 fn validate(set: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), set.field("spec"));
-    let (selector, template) = (spec.field("selector"), spec.field("template"));
+    let at = Path::new("spec");
+    let spec = set.field("spec");
+    let selector = spec.field("selector");
+    let template = spec.field("template");
     check::label_selector(&mut errors, &at.child("selector"), selector);
     let template_at = at.child("template");
     workload::selected(&mut errors, &template_at, spec, template);

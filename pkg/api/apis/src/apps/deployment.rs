@@ -63,7 +63,8 @@ fn default(deployment: &mut Object) {
 
 fn validate(deployment: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), deployment.field("spec"));
+    let at = Path::new("spec");
+    let spec = deployment.field("spec");
     check::nonnegative(&mut errors, &at, spec, "replicas");
     workload::validate_replicated(&mut errors, &at, spec);
     strategy(&mut errors, &at.child("strategy"), spec.field("strategy"));
@@ -109,7 +110,8 @@ fn strategy(errors: &mut ErrorList, at: &Path, strategy: &Value) {
 
 fn validate_status(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, status) = (Path::new("status"), new.field("status"));
+    let at = Path::new("status");
+    let status = new.field("status");
     let counters = [
         "observedGeneration",
         "replicas",

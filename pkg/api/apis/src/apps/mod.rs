@@ -59,7 +59,8 @@ const REPLICA_SET: Row = Row {
 
 fn validate_replica_set(object: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), object.field("spec"));
+    let at = Path::new("spec");
+    let spec = object.field("spec");
     check::nonnegative(&mut errors, &at, spec, "replicas");
     check::nonnegative(&mut errors, &at, spec, "minReadySeconds");
     workload::validate_replicated(&mut errors, &at, spec);

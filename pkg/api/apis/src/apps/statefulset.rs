@@ -84,7 +84,8 @@ fn default_claim(claim: &mut Map<String, Value>) {
 
 fn validate(set: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), set.field("spec"));
+    let at = Path::new("spec");
+    let spec = set.field("spec");
     match spec.text("podManagementPolicy") {
         "OrderedReady" | "Parallel" => {}
         "" => errors.push(Error::required(&at.child("podManagementPolicy"), "")),
@@ -103,7 +104,8 @@ fn validate(set: &Object) -> ErrorList {
         check::nonnegative(&mut errors, &at, spec, field);
     }
     check::nonnegative(&mut errors, &at.child("ordinals"), spec.field("ordinals"), "start");
-    let (template_at, template) = (at.child("template"), spec.field("template"));
+    let template_at = at.child("template");
+    let template = spec.field("template");
     if workload::validate_selector(&mut errors, &at, spec, "statefulset") {
         workload::selected(&mut errors, &template_at, spec, template);
         validate_pod_template(&mut errors, &template_at, &with_claims(spec));
@@ -145,7 +147,8 @@ fn claim_name(claim: &Value) -> Value {
 /// Rules that are only enforced for new sets, because older ones may have been accepted before these rules existed.
 fn validate_new(set: &Object) -> ErrorList {
     let mut errors = validate(set);
-    let (at, spec) = (Path::new("spec"), set.field("spec"));
+    let at = Path::new("spec");
+    let spec = set.field("spec");
     if !spec.text("serviceName").is_empty() {
         check::optional_text(&mut errors, &at, spec, "serviceName", is_dns1123_label);
     }
@@ -228,7 +231,8 @@ fn validate_update(new: &Object, old: &Object) -> ErrorList {
 
 fn validate_status(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, status) = (Path::new("status"), new.field("status"));
+    let at = Path::new("status");
+    let status = new.field("status");
     let counters = [
         "replicas",
         "readyReplicas",

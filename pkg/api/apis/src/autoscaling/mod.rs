@@ -83,7 +83,8 @@ const METRICS: &[(&str, &str)] = &[
 ];
 
 fn cells(scaler: &Object, now: i64) -> Vec<Value> {
-    let (spec, status) = (scaler.field("spec"), scaler.field("status"));
+    let spec = scaler.field("spec");
+    let status = scaler.field("status");
     let target = spec.field("scaleTargetRef");
     let min = spec.int("minReplicas").map_or_else(|| "<unset>".to_owned(), |n| n.to_string());
     vec![

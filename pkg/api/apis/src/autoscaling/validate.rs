@@ -27,7 +27,8 @@ enum ApiVersions {
 
 impl Options {
     fn of(spec: &Value, old: &Value) -> Self {
-        let (target, before) = (spec.field("scaleTargetRef"), old.field("scaleTargetRef"));
+        let target = spec.field("scaleTargetRef");
+        let before = old.field("scaleTargetRef");
         let same = !old.is_null() && ["apiVersion", "kind"].iter().all(|f| target.text(f) == before.text(f));
         let described = old.list("metrics").iter().filter(|metric| metric.text("type") == "Object");
         let mut described = described.map(|metric| metric.field("object").field("describedObject"));
@@ -63,7 +64,8 @@ fn spec(spec: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let Options { target, described } = Options::of(spec, old);
     let at = Path::new("spec");
-    let (min, max) = (spec.int("minReplicas"), spec.int("maxReplicas").unwrap_or(0));
+    let min = spec.int("minReplicas");
+    let max = spec.int("maxReplicas").unwrap_or(0);
     check::nonnegative(&mut errors, &at, spec, "minReplicas");
     if max < 1 {
         errors.push(Error::invalid(&at.child("maxReplicas"), max, "must be greater than 0"));
@@ -72,7 +74,8 @@ fn spec(spec: &Value, old: &Value) -> ErrorList {
         errors.push(Error::invalid(&at.child("maxReplicas"), max, "must be greater than or equal to `minReplicas`"));
     }
     object_reference(&mut errors, &at.child("scaleTargetRef"), spec.field("scaleTargetRef"), target);
-    let (metrics_at, metrics) = (at.child("metrics"), spec.list("metrics"));
+    let metrics_at = at.child("metrics");
+    let metrics = spec.list("metrics");
     for (i, one) in metrics.iter().enumerate() {
         metric(&mut errors, &metrics_at.index(i), one, described);
     }
@@ -146,7 +149,8 @@ fn metric(errors: &mut ErrorList, at: &Path, metric: &Value, described: ApiVersi
 }
 
 fn source(errors: &mut ErrorList, at: &Path, kind: &str, source: &Value, described: ApiVersions) {
-    let (target_at, target) = (at.child("target"), source.field("target"));
+    let target_at = at.child("target");
+    let target = source.field("target");
     match kind {
         "object" => {
             object_reference(errors, &at.child("describedObject"), source.field("describedObject"), described);
@@ -162,7 +166,8 @@ fn source(errors: &mut ErrorList, at: &Path, kind: &str, source: &Value, describ
         _ => {}
     }
     if matches!(kind, "object" | "external" | "pods") {
-        let (at, name) = (at.child("metric"), source.field("metric").text("name"));
+        let at = at.child("metric");
+        let name = source.field("metric").text("name");
         if name.is_empty() {
             errors.push(Error::required(&at.child("name"), "must specify a metric name"));
         } else {
@@ -194,7 +199,8 @@ fn target_numbers(errors: &mut ErrorList, at: &Path, target: &Value) {
 /// Which numbers a kind of metric needs, and which are mutually exclusive.
 fn target_of(errors: &mut ErrorList, at: &Path, kind: &str, target: &Value) {
     let has = |field: &str| target.has(field);
-    let (value, average) = (has("value"), has("averageValue"));
+    let value = has("value");
+    let average = has("averageValue");
     let (missing, why) = match kind {
         "object" if !value && !average => ("averageValue", "must set either a target value or averageValue"),
         "external" if !value && !average => {

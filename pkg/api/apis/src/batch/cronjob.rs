@@ -69,7 +69,8 @@ fn validate(cronjob: &Object) -> ErrorList {
 /// `before` is the spec before an update: time zones that were accepted once may stay.
 fn check_spec(cronjob: &Object, before: Option<&Value>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), cronjob.field("spec"));
+    let at = Path::new("spec");
+    let spec = cronjob.field("spec");
     schedule(&mut errors, &at, spec, before);
     check::nonnegative(&mut errors, &at, spec, "startingDeadlineSeconds");
     if let Some(zone) = spec.field("timeZone").as_str()
@@ -131,7 +132,8 @@ fn time_zone(errors: &mut ErrorList, at: &Path, zone: &str) {
 }
 
 fn cells(cronjob: &Object, now: i64) -> Vec<Value> {
-    let (spec, status) = (cronjob.field("spec"), cronjob.field("status"));
+    let spec = cronjob.field("spec");
+    let status = cronjob.field("status");
     let last = status.text("lastScheduleTime");
     let job = spec.field("jobTemplate").field("spec");
     let [names, images] = container_cells(job.field("template"));

@@ -49,8 +49,10 @@ pub fn overlap(completed: &str, failed: &str, completions: i64) -> Option<i64> {
     let intervals = |text: &str| -> Vec<(i64, i64)> {
         text.split(',').filter_map(|part| interval(part, completions).ok()).collect()
     };
-    let (completed, failed) = (intervals(completed), intervals(failed));
-    let (mut completed, mut failed) = (completed.iter().peekable(), failed.iter().peekable());
+    let completed = intervals(completed);
+    let failed = intervals(failed);
+    let mut completed = completed.iter().peekable();
+    let mut failed = failed.iter().peekable();
     while let (Some(done), Some(lost)) = (completed.peek(), failed.peek()) {
         if done.0 <= lost.1 && lost.0 <= done.1 {
             return Some(done.0.max(lost.0));

@@ -83,7 +83,8 @@ fn default_spec(spec: &mut Map<String, Value>) {
 
 /// Without a selector of its own, a job marks its pods with its UID.
 fn prepare_for_create(job: &mut Object) {
-    let (name, uid) = (job.name().to_owned(), job.uid().to_owned());
+    let name = job.name().to_owned();
+    let uid = job.uid().to_owned();
     object_mut(job).insert("status".to_owned(), json!({}));
     let Some(spec) = spec_mut(job) else { return };
     if spec.flag("manualSelector") {
@@ -108,7 +109,8 @@ fn prepare_for_create(job: &mut Object) {
 
 fn validate(job: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), job.field("spec"));
+    let at = Path::new("spec");
+    let spec = job.field("spec");
     generated_selector(&mut errors, &at, job);
     job_spec::validate(&mut errors, &at, spec);
     if let Some(last) = spec.int("completions").filter(|c| *c > 0 && spec.text("completionMode") == "Indexed") {

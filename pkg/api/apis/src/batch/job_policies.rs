@@ -66,7 +66,8 @@ fn failure_rule(errors: &mut ErrorList, at: &Path, rule: &Value, spec: &Value) {
         let why = "requires the backoffLimitPerIndex to be set";
         errors.push(Error::invalid(&at.child("action"), "FailIndex", why));
     }
-    let (codes, conditions) = (rule.field("onExitCodes"), rule.list("onPodConditions"));
+    let codes = rule.field("onExitCodes");
+    let conditions = rule.list("onPodConditions");
     if !codes.is_null() {
         exit_codes(errors, &at.child("onExitCodes"), codes, spec.field("template").field("spec"));
     }
@@ -94,7 +95,8 @@ fn exit_codes(errors: &mut ErrorList, at: &Path, codes: &Value, pod: &Value) {
         let why = "must be one of the container or initContainer names in the pod template";
         errors.push(Error::invalid(&at.child("containerName"), name, why));
     }
-    let (at, values) = (at.child("values"), codes.list("values"));
+    let at = at.child("values");
+    let values = codes.list("values");
     if values.is_empty() {
         errors.push(Error::invalid(&at, check::excerpt(codes.field("values")), "at least one value is required"));
     }
@@ -119,7 +121,8 @@ fn success_policy(errors: &mut ErrorList, at: &Path, spec: &Value) {
         errors.push(Error::invalid(at, check::excerpt(policy), "requires indexed completion mode"));
         return;
     }
-    let (at, rules) = (at.child("rules"), policy.list("rules"));
+    let at = at.child("rules");
+    let rules = policy.list("rules");
     if rules.is_empty() {
         let why = "at least one rules must be specified when the successPolicy is specified";
         errors.push(Error::required(&at, why));

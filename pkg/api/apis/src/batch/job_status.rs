@@ -67,7 +67,9 @@ impl Change<'_> {
 
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (spec, now, before) = (new.field("spec"), new.field("status"), old.field("status"));
+    let spec = new.field("spec");
+    let now = new.field("status");
+    let before = old.field("status");
     let change = Change { at: Path::new("status"), spec, now, before };
     let counters = ["active", "succeeded", "failed", "ready", "terminating"];
     workload::validate_counters(&mut errors, &change.at, now, &counters);
@@ -153,9 +155,12 @@ fn the_finished(errors: &mut ErrorList, change: &Change<'_>) {
 }
 
 fn index_lists(errors: &mut ErrorList, change: &Change<'_>) {
-    let (spec, now) = (change.spec, change.now);
-    let (completed, failed) = (now.text("completedIndexes"), now.field("failedIndexes").as_str());
-    let (new_completed, new_failed) = (change.changed(&["completedIndexes"]), change.changed(&["failedIndexes"]));
+    let spec = change.spec;
+    let now = change.now;
+    let completed = now.text("completedIndexes");
+    let failed = now.field("failedIndexes").as_str();
+    let new_completed = change.changed(&["completedIndexes"]);
+    let new_failed = change.changed(&["failedIndexes"]);
     let parse = |field: &str, text: &str, completions| {
         indexes::count(text, completions).err().map(|why| format!("error parsing {field}: {why}"))
     };
@@ -211,7 +216,9 @@ fn success(errors: &mut ErrorList, change: &Change<'_>) {
 
 /// Checks for changes that cannot be undone.
 fn history(errors: &mut ErrorList, change: &Change<'_>) {
-    let (spec, now, before) = (change.spec, change.now, change.before);
+    let spec = change.spec;
+    let now = change.now;
+    let before = change.before;
     for kind in ["Failed", "Complete", "FailureTarget"] {
         if holds(before, kind) && !holds(now, kind) {
             change.refuse_conditions(errors, &format!("cannot disable the terminal {kind}=True condition"));

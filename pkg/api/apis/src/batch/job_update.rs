@@ -11,7 +11,8 @@ use crate::tree::{Fill, Tree};
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
     let at = Path::new("spec");
-    let (spec, before) = (new.field("spec"), old.field("spec"));
+    let spec = new.field("spec");
+    let before = old.field("spec");
     job_spec::validate(&mut errors, &at, spec);
     completions(&mut errors, &at, spec, before);
     check::immutable(&mut errors, &at, spec, before, "selector");
@@ -45,7 +46,8 @@ fn is_at_rest(job: &Object) -> bool {
 
 /// While a job is suspended, the placement and resources of its pods may change.
 fn template(errors: &mut ErrorList, at: &Path, spec: &Value, old: &Object) {
-    let (after, before) = (spec.field("template"), old.field("spec").field("template"));
+    let after = spec.field("template");
+    let before = old.field("spec").field("template");
     if after == before {
         return;
     }
@@ -54,7 +56,8 @@ fn template(errors: &mut ErrorList, at: &Path, spec: &Value, old: &Object) {
         errors.push(Error::invalid(&at, after.clone(), "field is immutable"));
         return;
     }
-    let (after, mut allowed) = (after.field("spec"), before.field("spec").clone());
+    let after = after.field("spec");
+    let mut allowed = before.field("spec").clone();
     if let Some(pod) = allowed.as_object_mut() {
         copy(pod, after, &["nodeSelector", "tolerations", "schedulingGates"]);
         node_affinity(pod, after.field("affinity"));

@@ -39,7 +39,8 @@ const BUNDLE_MAX: usize = 1024 * 1024;
 
 fn validate(bundle: &Object, old: Option<&Object>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), bundle.field("spec"));
+    let at = Path::new("spec");
+    let spec = bundle.field("spec");
     let signer = spec.text("signerName");
     let faults = name_faults(bundle.name(), signer).into_iter();
     errors.extend(faults.map(|why| Error::invalid(&Path::new("metadata").child("name"), bundle.name(), why)));

@@ -130,7 +130,9 @@ const RESULTS: [&str; 4] = ["certificateChain", "notBefore", "notAfter", "beginR
 /// `now` is Unix time in seconds.
 pub(super) fn validate_status(new: &Object, old: &Object, now: i64) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, status, before) = (Path::new("status"), new.field("status"), old.field("status"));
+    let at = Path::new("status");
+    let status = new.field("status");
+    let before = old.field("status");
     final_conditions(&mut errors, &at.child("conditions"), status.list("conditions"));
     conditions::validate(&mut errors, &at.child("conditions"), status.list("conditions"));
     if !errors.is_empty() {
@@ -161,7 +163,8 @@ fn final_conditions(errors: &mut ErrorList, at: &Path, list: &[Value]) {
     for (i, condition) in list.iter().enumerate() {
         // Upstream writes the index like a field.
         let at = at.child(&format!("[{i}]"));
-        let (kind, status) = (condition.text("type"), condition.text("status"));
+        let kind = condition.text("type");
+        let status = condition.text("status");
         if !known.contains(&kind) {
             errors.push(Error::not_supported(&at.child("type"), kind, &known));
             continue;
@@ -180,7 +183,8 @@ fn final_conditions(errors: &mut ErrorList, at: &Path, list: &[Value]) {
 /// Checks that the chain is for the requested key, and that the times match its first certificate. Reports only the
 /// first error.
 fn issued(errors: &mut ErrorList, request: &Object, now: i64) {
-    let (at, status) = (Path::new("status"), request.field("status"));
+    let at = Path::new("status");
+    let status = request.field("status");
     let chain = status.text("certificateChain");
     let path = at.child("certificateChain");
     if chain.len() > CHAIN_MAX {
@@ -245,10 +249,13 @@ fn dns_names(errors: &mut ErrorList, path: &Path, leaf: &CertificateFacts) {
 /// Compares the times in the status with those of the certificate.
 fn times_fault(request: &Object, leaf: &CertificateFacts, now: i64) -> Option<Error> {
     const MINUTE: i64 = 60;
-    let (at, status) = (Path::new("status"), request.field("status"));
+    let at = Path::new("status");
+    let status = request.field("status");
     let seconds = |field: &str| status.text(field).parse::<jiff::Timestamp>().map_or(0, |t| t.as_second());
     let fault = |field: &str, why: &str| Some(Error::invalid(&at.child(field), status.field(field).clone(), why));
-    let (start, end, refresh) = (seconds("notBefore"), seconds("notAfter"), seconds("beginRefreshAt"));
+    let start = seconds("notBefore");
+    let end = seconds("notAfter");
+    let refresh = seconds("beginRefreshAt");
     if start != leaf.not_before {
         return fault("notBefore", "must be set to the NotBefore time encoded in the leaf certificate");
     }

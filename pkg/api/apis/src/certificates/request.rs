@@ -164,7 +164,8 @@ const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
 /// `old` is the request before an update: its existing values may stay.
 fn validate(request: &Object, old: Option<&Object>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), request.field("spec"));
+    let at = Path::new("spec");
+    let spec = request.field("spec");
     let decoded = base64::engine::general_purpose::STANDARD.decode(spec.text("request")).unwrap_or_default();
     if let Err(error) = pki::parse_csr(&decoded) {
         let why = error.to_string();
@@ -217,12 +218,16 @@ fn validate_conditions(errors: &mut ErrorList, request: &Object, old: Option<&Ob
     let before = old.map_or(&[][..], conditions);
     let has = |list: &[Value], kind: &str| list.iter().any(|c| c.text("type") == kind);
     let repeats = |list: &[Value]| repeats(list.iter().map(|condition| condition.text("type")));
-    let (is_repeated, mut decisions) = (repeats(list), std::collections::BTreeSet::new());
+    let is_repeated = repeats(list);
+    let mut decisions = std::collections::BTreeSet::new();
     let had_both = APPROVAL.iter().all(|kind| has(before, kind));
-    let (had_empty, had_repeated) = (has(before, ""), repeats(before).contains(&true));
+    let had_empty = has(before, "");
+    let had_repeated = repeats(before).contains(&true);
     let at = Path::new("status").child("conditions");
     for (i, condition) in list.iter().enumerate() {
-        let (path, kind, status) = (at.index(i), condition.text("type"), condition.text("status"));
+        let path = at.index(i);
+        let kind = condition.text("type");
+        let status = condition.text("status");
         if kind.is_empty() && !had_empty {
             errors.push(Error::required(&path.child("type"), ""));
         }

@@ -13,7 +13,8 @@ use crate::tree::{Fill, Tree};
 
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = claim::validate(new);
-    let (spec, before) = (new.field("spec"), old.field("spec"));
+    let spec = new.field("spec");
+    let before = old.field("spec");
     let mut allowed = spec.clone();
     if let Some(allowed) = allowed.as_object_mut() {
         allow(allowed, new, before);
@@ -67,8 +68,10 @@ fn allow(spec: &mut serde_json::Map<String, Value>, new: &Object, before: &Value
 /// A claim without a class may get one later: the one in its annotation, if there is any.
 fn class_may_change(errors: &mut ErrorList, new: &Object, old: &Object) -> bool {
     let noted = |claim: &Object| claim.field("metadata").field("annotations").field(CLASS_ANNOTATION).clone();
-    let (now, before) = (noted(new), noted(old));
-    let (class, had) = (new.field("spec").field("storageClassName"), old.field("spec").has("storageClassName"));
+    let now = noted(new);
+    let before = noted(old);
+    let class = new.field("spec").field("storageClassName");
+    let had = old.field("spec").has("storageClassName");
     if !before.is_null() && !had && class == &before && (now.is_null() || now == before) {
         return true;
     }
@@ -118,7 +121,8 @@ const RESIZE_STATUSES: &[&str] = &[
 
 pub fn validate_status(new: &Object, _old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, status) = (Path::new("status"), new.field("status"));
+    let at = Path::new("status");
+    let status = new.field("status");
     if new.field("spec").list("accessModes").is_empty() {
         errors.push(Error::required(&Path::new("Spec").child("accessModes"), ""));
     }

@@ -136,7 +136,8 @@ fn frozen(new: &Object, old: &Object, fields: &[&str]) -> ErrorList {
     }
     let empty = |v: &Value| v.as_object().is_none_or(serde_json::Map::is_empty);
     for field in fields {
-        let (after, before) = (new.field(field), old.field(field));
+        let after = new.field(field);
+        let before = old.field(field);
         if after != before && !(empty(after) && empty(before)) {
             errors.push(Error::forbidden(&Path::new(field), WHY));
         }

@@ -114,7 +114,8 @@ fn default(object: &mut Object) {
 
 fn validate(object: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), object.field("spec"));
+    let at = Path::new("spec");
+    let spec = object.field("spec");
     check::nonnegative(&mut errors, &at, spec, "minReadySeconds");
     let selector = LabelSelector::from_map(spec.field("selector").as_object());
     if selector.is_nothing() {
@@ -140,7 +141,8 @@ fn validate(object: &Object) -> ErrorList {
 /// Checks the counters in the status of a ReplicationController or ReplicaSet.
 pub fn validate_replica_status(object: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, status) = (Path::new("status"), object.field("status"));
+    let at = Path::new("status");
+    let status = object.field("status");
     let counters = [
         "replicas",
         "fullyLabeledReplicas",

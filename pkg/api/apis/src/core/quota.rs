@@ -96,9 +96,11 @@ fn quota_amounts(errors: &mut ErrorList, at: &Path, owner: &Value, list: &str) {
 
 fn validate_quota(quota: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), quota.field("spec"));
+    let at = Path::new("spec");
+    let spec = quota.field("spec");
     quota_amounts(&mut errors, &at, spec, "hard");
-    let (scopes_at, scopes) = (at.child("scopes"), spec.field("scopes"));
+    let scopes_at = at.child("scopes");
+    let scopes = spec.field("scopes");
     let mut seen = BTreeSet::new();
     for scope in spec.texts("scopes") {
         if !SCOPES.contains(&scope) {
@@ -134,7 +136,8 @@ fn scope_selector(errors: &mut ErrorList, at: &Path, spec: &Value) {
     let selector = spec.field("scopeSelector");
     let mut scopes = BTreeSet::new();
     for requirement in selector.list("matchExpressions") {
-        let (scope, operator) = (requirement.text("scopeName"), requirement.text("operator"));
+        let scope = requirement.text("scopeName");
+        let operator = requirement.text("operator");
         let count = requirement.list("values").len();
         if !SCOPES.contains(&scope) {
             errors.push(Error::invalid(&at.child("scopeName"), scope, "unsupported scope"));
@@ -166,7 +169,8 @@ fn scope_selector(errors: &mut ErrorList, at: &Path, spec: &Value) {
 }
 
 fn quota_cells(quota: &Object, now: i64) -> Vec<Value> {
-    let (mut requests, mut limits) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut limits = Vec::new();
     let used = quota.field("status").field("used");
     for (name, hard) in quota.field("status").entries("hard") {
         let used = used.field(name).as_str().unwrap_or("0");

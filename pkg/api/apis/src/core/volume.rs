@@ -44,7 +44,8 @@ fn sources(spec: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
 
 pub fn validate(volume: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), volume.field("spec"));
+    let at = Path::new("spec");
+    let spec = volume.field("spec");
     if spec.list("accessModes").is_empty() {
         errors.push(Error::required(&at.child("accessModes"), ""));
     }
@@ -136,7 +137,9 @@ fn attributes_class(errors: &mut ErrorList, at: &Path, spec: &Value) {
 
 pub fn validate_update(new: &Object, old: &Object) -> ErrorList {
     let mut errors = validate(new);
-    let (at, spec, before) = (Path::new("spec"), new.field("spec"), old.field("spec"));
+    let at = Path::new("spec");
+    let spec = new.field("spec");
+    let before = old.field("spec");
     if !sources(&with_old_secret(spec, before)).eq(sources(before)) {
         let mut difference = String::new();
         apimachinery::diff::describe(&mut difference, "spec", before, spec);
@@ -194,7 +197,8 @@ pub fn warnings(volume: &Object, _old: Option<&Object>) -> Vec<String> {
     annotation_warning(&mut warnings, volume, CLASS_ANNOTATION, "v1.8", "storageClassName");
     let options = "volume.beta.kubernetes.io/mount-options";
     annotation_warning(&mut warnings, volume, options, "v1.31", "mountOptions");
-    let (at, spec) = (Path::new("spec"), volume.field("spec"));
+    let at = Path::new("spec");
+    let spec = volume.field("spec");
     if spec.text("persistentVolumeReclaimPolicy") == "Recycle" {
         let at = at.child("persistentVolumeReclaimPolicy");
         warnings.push(format!(

@@ -102,7 +102,8 @@ fn stamp_phase(volume: &mut Object) {
 /// Sets the time of a new phase, unless the writer of the status provides one.
 fn prepare_volume_status(new: &mut Object, old: &Object) {
     crate::strategy::keep_all_but_status(new, old);
-    let (after, before) = (new.field("status"), old.field("status"));
+    let after = new.field("status");
+    let before = old.field("status");
     let told = after.text(TRANSITION);
     if after.text("phase") != before.text("phase") && (told.is_empty() || told == before.text(TRANSITION)) {
         stamp_phase(new);
@@ -116,7 +117,8 @@ fn align_sources(claim: &mut Object, old: Option<&Value>) {
     if !spec.field("dataSourceRef").text("namespace").is_empty() {
         spec.remove("dataSourceRef");
     }
-    let (source, reference) = (spec.field("dataSource").clone(), spec.field("dataSourceRef").clone());
+    let source = spec.field("dataSource").clone();
+    let reference = spec.field("dataSourceRef").clone();
     // The spec is immutable, and stored claims may have only one of the fields.
     let fits = |field: &str| old.is_none_or(|old| old.has(field));
     if reference.is_null() && !source.is_null() {
@@ -200,7 +202,8 @@ fn volume_cells(volume: &Object, now: i64) -> Vec<Value> {
 }
 
 fn claim_cells(claim: &Object, now: i64) -> Vec<Value> {
-    let (spec, status) = (claim.field("spec"), claim.field("status"));
+    let spec = claim.field("spec");
+    let status = claim.field("status");
     let volume = spec.text("volumeName");
     let (capacity, modes) = if volume.is_empty() {
         ("".into(), "".into())

@@ -61,7 +61,8 @@ pub const TEMPLATE: Row = Row {
         },
         validate: |o| {
             let mut errors = ErrorList::new();
-            let (at, spec) = (Path::new("spec"), o.field("spec"));
+            let at = Path::new("spec");
+            let spec = o.field("spec");
             template_metadata(&mut errors, &at.child("metadata"), spec.field("metadata"));
             request::validate(&mut errors, &at.child("spec"), spec.field("spec"));
             errors

@@ -23,7 +23,8 @@ pub const ROW: Row = Row {
 fn validate(class: &Object, old: Option<&Object>) -> ErrorList {
     const CONFIG_MAX: usize = 32;
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), class.field("spec"));
+    let at = Path::new("spec");
+    let spec = class.field("spec");
     if old.is_none_or(|old| old.field("spec").field("selectors") != spec.field("selectors")) {
         request::selectors(&mut errors, &at.child("selectors"), spec.list("selectors"));
     }

@@ -108,7 +108,8 @@ fn validate_attribute(errors: &mut ErrorList, at: &Path, attribute: &Value) {
 /// Checks the names of a counter set (`name_field`) and of its counters.
 pub fn counters(errors: &mut ErrorList, at: &Path, set: &Value, name_field: &str) {
     check::required_text(errors, at, set, name_field, is_dns1123_label);
-    let (path, count) = (at.child("counters"), set.entries("counters").count());
+    let path = at.child("counters");
+    let count = set.entries("counters").count();
     if count == 0 {
         errors.push(Error::required(&path, ""));
     } else if count > COUNTERS_MAX {
@@ -202,7 +203,8 @@ fn node_resources(errors: &mut ErrorList, at: &Path, device: &Value) {
         if !native {
             errors.push(Error::invalid(&at, name, "must be a node allocatable resource name"));
         }
-        let (mapping, overhead) = (resource.field("mapping"), resource.field("overhead"));
+        let mapping = resource.field("mapping");
+        let overhead = resource.field("overhead");
         if mapping.is_null() && overhead.is_null() {
             errors.push(Error::required(&at, "at least one of mapping or overhead must be set"));
         }
@@ -262,7 +264,8 @@ fn validate_overhead(errors: &mut ErrorList, at: &Path, overhead: &Value) {
 
 /// Checks a capacity. It can have a request policy only if the device can be shared.
 fn validate_capacity(errors: &mut ErrorList, at: &Path, capacity: &Value, shared: bool) {
-    let (at, policy) = (at.child("requestPolicy"), capacity.field("requestPolicy"));
+    let at = at.child("requestPolicy");
+    let policy = capacity.field("requestPolicy");
     if policy.is_null() {
         return;
     }
@@ -270,7 +273,8 @@ fn validate_capacity(errors: &mut ErrorList, at: &Path, capacity: &Value, shared
         errors.push(Error::forbidden(&at, "allowMultipleAllocations must be true"));
         return;
     }
-    let (values, range) = (policy.list("validValues"), policy.field("validRange"));
+    let values = policy.list("validValues");
+    let range = policy.field("validRange");
     let field = match (values.is_empty(), range.is_null()) {
         (false, false) => {
             let why = "exactly one policy can be specified, cannot specify \"validValues\" and \"validRange\" at the \
@@ -320,7 +324,8 @@ fn valid_range(errors: &mut ErrorList, at: &Path, range: &Value, (default, whole
         errors.push(Error::required(&at.child("min"), "required when validRange is defined"));
         return;
     };
-    let (max, step) = (parse(range.field("max")), parse(range.field("step")));
+    let max = parse(range.field("max"));
+    let step = parse(range.field("step"));
     let mut refuse = |broken: bool, field: &str, value: &Quantity, why: String| {
         if broken {
             errors.push(Error::invalid(&at.child(field), value.to_string(), why));

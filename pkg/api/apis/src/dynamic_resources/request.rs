@@ -93,7 +93,9 @@ impl<'a> Names<'a> {
 
 /// The spec of a claim.
 pub fn validate(errors: &mut ErrorList, at: &Path, spec: &Value) {
-    let (at, devices, names) = (at.child("devices"), spec.field("devices"), Names::of(spec));
+    let at = at.child("devices");
+    let devices = spec.field("devices");
+    let names = Names::of(spec);
     unique(errors, &at.child("requests"), devices.list("requests"), REQUESTS_MAX, name_key, &one_request);
     items(errors, &at.child("constraints"), devices.list("constraints"), CONSTRAINTS_MAX, &|errors, at, constraint| {
         names.check_list(errors, at, constraint);

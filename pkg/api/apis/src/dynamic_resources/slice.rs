@@ -130,7 +130,8 @@ fn nodes(errors: &mut ErrorList, at: &Path, spec: &Value) {
     }
     if spec.has("nodeSelector") {
         said.push("`nodeSelector`");
-        let (at, selector) = (at.child("nodeSelector"), spec.field("nodeSelector"));
+        let at = at.child("nodeSelector");
+        let selector = spec.field("nodeSelector");
         affinity::node_selector(errors, &at, selector);
         if selector.list("nodeSelectorTerms").len() != 1 {
             let why = "must have exactly one node selector term";

@@ -31,8 +31,11 @@ fn device_key(device: &Value) -> String {
 
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, status, before) = (Path::new("status"), new.field("status"), old.field("status"));
-    let (consumers_at, consumers) = (at.child("reservedFor"), status.list("reservedFor"));
+    let at = Path::new("status");
+    let status = new.field("status");
+    let before = old.field("status");
+    let consumers_at = at.child("reservedFor");
+    let consumers = status.list("reservedFor");
     let key = |consumer: &Value| consumer.text("uid").to_owned();
     unique(&mut errors, &consumers_at, consumers, CONSUMERS_MAX, key, &|errors, at, consumer| {
         for field in ["resource", "name", "uid"] {
@@ -59,7 +62,8 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
 }
 
 fn validate_allocation(errors: &mut ErrorList, at: &Path, allocation: &Value, names: &Names<'_>) {
-    let (devices_at, devices) = (at.child("devices"), allocation.field("devices"));
+    let devices_at = at.child("devices");
+    let devices = allocation.field("devices");
     let results = devices.list("results");
     items(errors, &devices_at.child("results"), results, RESULTS_MAX, &|errors, at, result| {
         validate_result(errors, at, result, names);
@@ -102,7 +106,8 @@ fn device_status(errors: &mut ErrorList, at: &Path, device: &Value, allocated: &
     if !allocated.contains(&key) {
         errors.push(Error::invalid(at, key, "must be an allocated device in the claim"));
     }
-    let (path, list) = (at.child("conditions"), device.list("conditions"));
+    let path = at.child("conditions");
+    let list = device.list("conditions");
     if list.len() > CONDITIONS_MAX {
         errors.push(Error::too_many(&path, list.len(), CONDITIONS_MAX));
     }

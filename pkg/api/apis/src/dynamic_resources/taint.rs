@@ -50,8 +50,10 @@ fn renew(new: &mut Object, old: &Object) {
 
 fn validate(rule: &Object, old: Option<&Object>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), rule.field("spec"));
-    let (selector_at, selector) = (at.child("deviceSelector"), spec.field("deviceSelector"));
+    let at = Path::new("spec");
+    let spec = rule.field("spec");
+    let selector_at = at.child("deviceSelector");
+    let selector = spec.field("deviceSelector");
     if let Some(driver) = selector.field("driver").as_str() {
         driver_name(&mut errors, &selector_at.child("driver"), driver);
     }
@@ -77,7 +79,9 @@ pub fn validate_taint(errors: &mut ErrorList, at: &Path, taint: &Value, old: Opt
 }
 
 pub fn validate_toleration(errors: &mut ErrorList, at: &Path, toleration: &Value) {
-    let (key, value, effect) = (toleration.text("key"), toleration.text("value"), toleration.text("effect"));
+    let key = toleration.text("key");
+    let value = toleration.text("value");
+    let effect = toleration.text("effect");
     if !key.is_empty() {
         check::text(errors, at, "key", key, is_qualified_name);
     }

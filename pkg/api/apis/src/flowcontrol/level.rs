@@ -79,7 +79,8 @@ const HASH_BITS: u32 = 60;
 
 fn validate(level: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), level.field("spec"));
+    let at = Path::new("spec");
+    let spec = level.field("spec");
     let kind = spec.text("type");
     if (level.name() == EXEMPT) != (kind == "Exempt") {
         errors.push(Error::invalid(&at.child("type"), kind, "type must be 'Exempt' if and only if name is 'exempt'"));
@@ -141,7 +142,8 @@ fn limited(errors: &mut ErrorList, at: &Path, limited: &Value) {
     if let Some(shares) = limited.int("nominalConcurrencyShares").filter(|s| *s < 0) {
         errors.push(Error::invalid(&at.child("nominalConcurrencyShares"), shares, "must be a non-negative integer"));
     }
-    let (response_at, response) = (at.child("limitResponse"), limited.field("limitResponse"));
+    let response_at = at.child("limitResponse");
+    let response = limited.field("limitResponse");
     match (response.text("type"), response.has("queuing")) {
         ("Reject", true) => {
             let why = "must be nil if limited.limitResponse.type is not Limited";
@@ -163,7 +165,9 @@ fn limited(errors: &mut ErrorList, at: &Path, limited: &Value) {
 
 fn queuing(errors: &mut ErrorList, at: &Path, queuing: &Value) {
     let number = |field: &str| queuing.int(field).unwrap_or(0);
-    let (length, queues, hand) = (number("queueLengthLimit"), number("queues"), number("handSize"));
+    let length = number("queueLengthLimit");
+    let queues = number("queues");
+    let hand = number("handSize");
     let mut refuse = |field: &str, value: i64, why: String| errors.push(Error::invalid(&at.child(field), value, why));
     if length <= 0 {
         refuse("queueLengthLimit", length, "must be positive".to_owned());

@@ -54,14 +54,16 @@ const PRECEDENCE_MAX: i64 = 10_000;
 
 fn validate(schema: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), schema.field("spec"));
+    let at = Path::new("spec");
+    let spec = schema.field("spec");
     precedence(&mut errors, &at.child("matchingPrecedence"), spec, schema.name());
     let method = spec.field("distinguisherMethod");
     if !method.is_null() && !matches!(method.text("type"), "ByNamespace" | "ByUser") {
         let path = at.child("distinguisherMethod").child("type");
         errors.push(Error::not_supported(&path, check::excerpt(method), &["ByNamespace", "ByUser"]));
     }
-    let (level_at, level) = (at.child("priorityLevelConfiguration"), spec.field("priorityLevelConfiguration"));
+    let level_at = at.child("priorityLevelConfiguration");
+    let level = spec.field("priorityLevelConfiguration");
     match level.text("name") {
         "" => errors.push(Error::required(&level_at.child("name"), "must reference a priority level")),
         name => check::text(&mut errors, &level_at, "name", name, is_dns1123_subdomain),

@@ -13,10 +13,8 @@ fn level() -> Value {
 fn level_rules() {
     let rows = row(GROUP, "prioritylevelconfigurations");
     let only = "type must be 'Exempt' if and only if name is 'exempt'";
-    let (limited_exempt, exempt_other) = (
-        format!("spec.type: Invalid value: \"Limited\": {only}"),
-        format!("spec.type: Invalid value: \"Exempt\": {only}"),
-    );
+    let limited_exempt = format!("spec.type: Invalid value: \"Limited\": {only}");
+    let exempt_other = format!("spec.type: Invalid value: \"Exempt\": {only}");
     let none = "spec.type: Unsupported value: \"Some\": supported values: \"Exempt\", \"Limited\"";
     let rules: Rules<'_> = &[
         ("", &[]),
@@ -228,7 +226,8 @@ fn subjects_have_what_their_kind_needs() {
 #[test]
 fn rules_name_verbs_and_places() {
     let rows = row(GROUP, "flowschemas");
-    let (resources, urls) = ("spec.rules[0].resourceRules[0]", "spec.rules[0].nonResourceRules[0]");
+    let resources = "spec.rules[0].resourceRules[0]";
+    let urls = "spec.rules[0].nonResourceRules[0]";
     let verbs = "\"create\", \"delete\", \"deletecollection\", \"get\", \"list\", \"patch\", \"proxy\", \"update\", \
                  \"watch\"";
     let unknown = format!("verbs: Unsupported value: [\"see\"]: supported values: {verbs}");

@@ -41,7 +41,8 @@ pub const IP: Row = Row {
 
 fn validate_ip(address: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec").child("parentRef"), address.field("spec"));
+    let at = Path::new("spec").child("parentRef");
+    let spec = address.field("spec");
     if !spec.has("parentRef") {
         errors.push(Error::required(&at, ""));
         return errors;
@@ -101,7 +102,8 @@ fn update_cidrs(new: &Value, old: &Value) -> ErrorList {
     const WHY: &str = "field is immutable";
     let mut errors = ErrorList::new();
     let at = Path::new("spec").child("cidrs");
-    let (now, before) = (new.list("cidrs"), old.list("cidrs"));
+    let now = new.list("cidrs");
+    let before = old.list("cidrs");
     let grows = before.len() == 1 && now.len() == 2;
     if now.len() != before.len() && !grows {
         errors.push(Error::invalid(&at, new.field("cidrs").clone(), WHY));

@@ -187,7 +187,8 @@ fn hint_names(errors: &mut ErrorList, at: &Path, hints: &[Value], rule: check::R
         return;
     }
     for (i, hint) in hints.iter().enumerate() {
-        let (at, name) = (at.index(i), hint.text("name"));
+        let at = at.index(i);
+        let name = hint.text("name");
         if hints[..i].iter().any(|h| h.text("name") == name) {
             errors.push(Error::duplicate(&at.child("name"), name));
         }

@@ -89,7 +89,8 @@ pub const CLASS: Row = Row {
 fn validate_class(class: &Object) -> ErrorList {
     const CONTROLLER_MAX: usize = 250;
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), class.field("spec"));
+    let at = Path::new("spec");
+    let spec = class.field("spec");
     let controller = at.child("controller");
     if spec.text("controller").len() > CONTROLLER_MAX {
         errors.push(Error::too_long(&controller, CONTROLLER_MAX));
@@ -144,7 +145,8 @@ fn class_annotation(errors: &mut ErrorList, ingress: &Object) {
 /// `old` is the object before an update: existing values that newer rules refuse may stay.
 fn validate(ingress: &Object, old: Option<&Object>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), ingress.field("spec"));
+    let at = Path::new("spec");
+    let spec = ingress.field("spec");
     let before = old.map_or(&Value::Null, |old| old.field("spec"));
     if spec.list("rules").is_empty() && !spec.has("defaultBackend") {
         let why = "either `defaultBackend` or `rules` must be specified";
@@ -271,7 +273,8 @@ fn service(errors: &mut ErrorList, at: &Path, service: &Value) {
     let path = at.child("service");
     check::required_text(errors, &path, service, "name", is_dns1123_label);
     let port = service.field("port");
-    let (name, number) = (port.text("name"), port.int("number").unwrap_or(0));
+    let name = port.text("name");
+    let number = port.int("number").unwrap_or(0);
     match (name.is_empty(), number) {
         (true, 0) => errors.push(Error::required(at, "port name or number is required")),
         (true, number) => check::port(errors, &path.child("port"), "number", number),
@@ -286,7 +289,8 @@ fn validate_status_update(new: &Object, old: &Object) -> ErrorList {
     let at = Path::new("status").child("loadBalancer").child("ingress");
     for (i, ingress) in new.array_at("status/loadBalancer/ingress").iter().enumerate() {
         let at = at.index(i);
-        let (ip, host) = (ingress.text("ip"), ingress.text("hostname"));
+        let ip = ingress.text("ip");
+        let host = ingress.text("hostname");
         if !ip.is_empty() {
             legacy_ip(&mut errors, &at.child("ip"), ip, &kept);
         }

@@ -69,7 +69,8 @@ fn blocks(policy: &Object) -> impl Iterator<Item = (impl Fn() -> Path, &str)> {
 /// `kept` contains the CIDRs of the policy before an update, which may stay unchanged.
 fn validate(policy: &Object, kept: &[&str]) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), policy.field("spec"));
+    let at = Path::new("spec");
+    let spec = policy.field("spec");
     check::label_selector(&mut errors, &at.child("podSelector"), spec.field("podSelector"));
     for (list, peers) in PEERS {
         for (i, rule) in spec.list(list).iter().enumerate() {

@@ -178,7 +178,9 @@ pub fn taint_effect(errors: &mut ErrorList, at: &Path, taint: &Value) {
 pub fn validate_tolerations(errors: &mut ErrorList, list_at: &Path, tolerations: &[Value]) {
     for (i, toleration) in tolerations.iter().enumerate() {
         let at = || list_at.index(i);
-        let (key, operator, value) = (toleration.text("key"), toleration.text("operator"), toleration.text("value"));
+        let key = toleration.text("key");
+        let operator = toleration.text("operator");
+        let value = toleration.text("value");
         let effect = toleration.text("effect");
         if !key.is_empty() {
             let reasons = is_qualified_name(key).into_iter();

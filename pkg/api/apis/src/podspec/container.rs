@@ -30,8 +30,8 @@ impl Context<'_> {
 
 pub fn validate_all(errors: &mut ErrorList, at: &Path, context: &Context<'_>) {
     regular(errors, &at.child("containers"), context);
-    let (init_list, ephemeral_list) =
-        (items(context.fields.init_containers), items(context.fields.ephemeral_containers));
+    let init_list = items(context.fields.init_containers);
+    let ephemeral_list = items(context.fields.ephemeral_containers);
     if !init_list.is_empty() {
         init(errors, &at.child("initContainers"), init_list, context);
     }

@@ -89,7 +89,8 @@ pub fn default_pod_spec(spec: &mut Fields) {
 
 /// `serviceAccount` is the old name of `serviceAccountName`; both are always present.
 fn default_service_account(spec: &mut Fields) {
-    let (old, new) = (spec.text("serviceAccount"), spec.text("serviceAccountName"));
+    let old = spec.text("serviceAccount");
+    let new = spec.text("serviceAccountName");
     if old != new {
         let name = if new.is_empty() { old } else { new }.to_owned();
         spec.insert("serviceAccount".to_owned(), name.as_str().into());

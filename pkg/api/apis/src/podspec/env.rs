@@ -155,7 +155,8 @@ pub fn field_ref(errors: &mut ErrorList, at: &Path, reference: &Value, allowed: 
             return;
         }
     }
-    let (version, given) = (reference.text("apiVersion"), reference.text("fieldPath"));
+    let version = reference.text("apiVersion");
+    let given = reference.text("fieldPath");
     let subscripted = given.strip_suffix("']").and_then(|p| p.split_once("['")).filter(|(base, _)| !base.is_empty());
     let why = match (version, subscripted) {
         ("v1", Some(("metadata.annotations" | "metadata.labels", _))) => None,

@@ -135,7 +135,8 @@ pub fn validate_overhead(errors: &mut ErrorList, spec_at: &Path, overhead: &Valu
 
 /// Checks limits and requests, and compares them. `check_name` decides which resources are allowed.
 fn requirements(errors: &mut ErrorList, at: &Path, resources: &Value, check_name: fn(&mut ErrorList, &Path, &str)) {
-    let (limits, requests) = (resources.field("limits"), resources.field("requests"));
+    let limits = resources.field("limits");
+    let requests = resources.field("requests");
     for (name, value) in limits.as_object().into_iter().flatten() {
         let path = || at.child("limits").key(name);
         if let Some(limit) = one(errors, path, name, value, check_name) {
@@ -206,7 +207,8 @@ fn claim_names(errors: &mut ErrorList, owner: &Path, resources: &Value, claims: 
     let known = std::cell::LazyCell::new(|| claims.iter().map(|c| c.text("name")).filter(|n| !n.is_empty()).collect());
     for (i, claim) in resources.list("claims").iter().enumerate() {
         let at = owner.child("claims").index(i);
-        let (name, request) = (claim.text("name"), claim.text("request"));
+        let name = claim.text("name");
+        let request = claim.text("request");
         if name.is_empty() {
             errors.push(Error::required(&at, ""));
             continue;
@@ -254,7 +256,9 @@ fn add(sums: &mut Sums, container: &Value, list: &str) {
 /// The total of `list` (`requests` or `limits`) that the containers need concurrently: regular containers and sidecars
 /// together, or the largest init container.
 pub fn aggregate(spec: &impl Tree, list: &str) -> Sums {
-    let (mut sums, mut sidecars, mut peak) = (Sums::new(), Sums::new(), Sums::new());
+    let mut sums = Sums::new();
+    let mut sidecars = Sums::new();
+    let mut peak = Sums::new();
     spec.list("containers").iter().for_each(|c| add(&mut sums, c, list));
     for init in spec.list("initContainers") {
         let mut here = sidecars.clone();

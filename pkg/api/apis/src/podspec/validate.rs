@@ -31,7 +31,8 @@ impl Scope<'_> {
 
 /// A `PodTemplateSpec` at `at`.
 pub fn validate_pod_template(errors: &mut ErrorList, at: &Path, template: &Value) {
-    let (metadata, spec) = (template.field("metadata"), template.field("spec"));
+    let metadata = template.field("metadata");
+    let spec = template.field("spec");
     check::labels(errors, &at.child("labels"), metadata.field("labels"));
     if metadata.has("annotations") {
         let annotations_at = at.child("annotations");

@@ -128,12 +128,14 @@ pub fn validate_mounts(
 ) {
     let mounts = items(fields.volume_mounts);
     let devices = items(fields.volume_devices);
-    let (mut paths, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut paths = BTreeSet::new();
+    let mut names = BTreeSet::new();
     let [device_names, device_paths] =
         ["name", "devicePath"].map(|field| devices.iter().map(|device| device.text(field)).collect::<BTreeSet<_>>());
     for (i, mount) in mounts.iter().enumerate() {
         let at = || owner.child("volumeMounts").index(i);
-        let (name, path) = (mount.text("name"), mount.text("mountPath"));
+        let name = mount.text("name");
+        let path = mount.text("mountPath");
         if name.is_empty() {
             errors.push(Error::required(&at().child("name"), ""));
         }
@@ -157,14 +159,16 @@ pub fn validate_mounts(
         sub_paths(errors, owner, &at, mount);
         propagation(errors, owner, container, mount);
     }
-    let (mounted, mut earlier) = (Taken { names, paths }, Taken::default());
+    let mounted = Taken { names, paths };
+    let mut earlier = Taken::default();
     for (i, device) in devices.iter().enumerate() {
         one_device(errors, &owner.child("volumeDevices").index(i), device, &mounted, &mut earlier, volumes);
     }
 }
 
 fn sub_paths(errors: &mut ErrorList, owner: &Path, at: &impl Fn() -> Path, mount: &Value) {
-    let (path, expression) = (mount.text("subPath"), mount.text("subPathExpr"));
+    let path = mount.text("subPath");
+    let expression = mount.text("subPathExpr");
     if !path.is_empty() {
         check::descending_path(errors, &owner.child("volumeMounts").child("subPath"), path);
     }
@@ -219,7 +223,8 @@ fn one_device<'a>(
     earlier: &mut Taken<'a>,
     volumes: &Volumes<'_>,
 ) {
-    let (name, path) = (device.text("name"), device.text("devicePath"));
+    let name = device.text("name");
+    let path = device.text("devicePath");
     let has_backsteps = |path: &str| path.split('/').any(|part| part == "..");
     if name.is_empty() {
         errors.push(Error::required(&at.child("name"), ""));

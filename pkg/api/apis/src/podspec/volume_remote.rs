@@ -147,7 +147,8 @@ fn is_iqn(name: &str) -> bool {
 }
 
 fn fibre_channel(errors: &mut ErrorList, at: &Path, source: &Value) {
-    let (names, ids) = (source.list("targetWWNs"), source.list("wwids"));
+    let names = source.list("targetWWNs");
+    let ids = source.list("wwids");
     let at_names = || at.child("targetWWNs");
     if names.is_empty() && ids.is_empty() {
         errors.push(Error::required(&at_names(), "must specify either targetWWNs or wwids, but not both"));
@@ -166,7 +167,8 @@ fn fibre_channel(errors: &mut ErrorList, at: &Path, source: &Value) {
 }
 
 fn flocker(errors: &mut ErrorList, at: &Path, source: &Value) {
-    let (name, id) = (source.text("datasetName"), source.text("datasetUUID"));
+    let name = source.text("datasetName");
+    let id = source.text("datasetUUID");
     if name.is_empty() && id.is_empty() {
         errors.push(Error::required(at, "one of datasetName and datasetUUID is required"));
     }
@@ -279,7 +281,8 @@ fn csi(errors: &mut ErrorList, at: &Path, source: &Value, owner: Owner<'_>) {
     if owner.is_persistent() {
         check::required(errors, at, source, "volumeHandle");
         for field in CSI_SECRETS.iter().filter(|field| source.has(field)) {
-            let (at, secret) = (at.child(field), source.field(field));
+            let at = at.child(field);
+            let secret = source.field(field);
             check::required_text(errors, &at, secret, "name", is_dns1123_subdomain);
             check::required_text(errors, &at, secret, "namespace", is_dns1123_label);
         }

@@ -93,7 +93,8 @@ fn is_dns(domain: &str) -> bool {
 pub fn validate_host_process(errors: &mut ErrorList, at: &Path, spec: &PodSpec<'_>) {
     let own = |context: &Value| context.field("windowsOptions").field("hostProcess").as_bool();
     let of_pod = own(spec.security_context);
-    let (mut all, mut processes) = (0, 0);
+    let mut all = 0;
+    let mut processes = 0;
     for (list, containers) in spec.container_lists() {
         for (i, container) in items(containers).iter().enumerate() {
             all += 1;

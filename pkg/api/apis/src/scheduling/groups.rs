@@ -45,7 +45,8 @@ pub const ROWS: &[Row] = &[
             },
             validate: |group| {
                 let mut errors = ErrorList::new();
-                let (at, spec) = (Path::new("spec"), group.field("spec"));
+                let at = Path::new("spec");
+                let spec = group.field("spec");
                 policy(&mut errors, &at, spec);
                 common(&mut errors, &at, spec);
                 let reference = spec.field("workloadRef");
@@ -70,7 +71,9 @@ pub const ROWS: &[Row] = &[
             },
             validate_update: |new, old| {
                 let mut errors = ErrorList::new();
-                let (at, new, old) = (Path::new("spec"), new.field("spec"), old.field("spec"));
+                let at = Path::new("spec");
+                let new = new.field("spec");
+                let old = old.field("spec");
                 policy(&mut errors, &at, new);
                 same_policy(&mut errors, &at, new, old);
                 for field in ["workloadRef", "disruptionMode", "priorityClassName", "priority", "resourceClaims"] {
@@ -88,7 +91,9 @@ pub const ROWS: &[Row] = &[
             validate: templates,
             validate_update: |new, old| {
                 let mut errors = templates(new);
-                let (at, new, old) = (Path::new("spec"), new.field("spec"), old.field("spec"));
+                let at = Path::new("spec");
+                let new = new.field("spec");
+                let old = old.field("spec");
                 check::immutable(&mut errors, &at, new, old, "controllerRef");
                 let names = |spec: &Value| -> Vec<String> {
                     spec.list("podGroupTemplates").iter().map(|template| template.text("name").to_owned()).collect()
@@ -108,7 +113,8 @@ pub const ROWS: &[Row] = &[
 
 /// A group has one policy, and a gang a positive number of pods.
 fn policy(errors: &mut ErrorList, at: &Path, spec: &Value) {
-    let (at, policy) = (at.child("schedulingPolicy"), spec.field("schedulingPolicy"));
+    let at = at.child("schedulingPolicy");
+    let policy = spec.field("schedulingPolicy");
     match (policy.has("basic"), policy.has("gang")) {
         (true, true) => {
             errors.push(Error::invalid(&at, policy.clone(), "must specify exactly one of: `basic`, `gang`"))

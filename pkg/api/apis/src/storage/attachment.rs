@@ -57,7 +57,8 @@ const MESSAGE_MAX: usize = 1024;
 
 fn validate(attachment: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), attachment.field("spec"));
+    let at = Path::new("spec");
+    let spec = attachment.field("spec");
     check::required(&mut errors, &at, spec, "attacher");
     source(&mut errors, &at.child("source"), spec.field("source"));
     check::text(&mut errors, &at, "nodeName", spec.text("nodeName"), is_dns1123_subdomain);
@@ -108,7 +109,8 @@ fn status(errors: &mut ErrorList, status: &Value) {
         errors.push(Error::too_long(&at.child("attachmentMetadata"), METADATA_MAX));
     }
     for field in ["attachError", "detachError"] {
-        let (at, error) = (at.child(field), status.field(field));
+        let at = at.child(field);
+        let error = status.field(field);
         if error.text("message").len() > MESSAGE_MAX {
             // Upstream reports the limit of the metadata here, too.
             errors.push(Error::too_long(&at.child("message"), METADATA_MAX));

@@ -144,10 +144,12 @@ fn topologies(errors: &mut ErrorList, at: &Path, terms: &[Value]) {
     let mut seen = BTreeSet::new();
     for (i, term) in terms.iter().enumerate() {
         let list_at = at.index(i).child("matchLabelExpressions");
-        let (mut said, mut keys) = (BTreeSet::new(), BTreeSet::new());
+        let mut said = BTreeSet::new();
+        let mut keys = BTreeSet::new();
         for (j, expression) in term.list("matchLabelExpressions").iter().enumerate() {
             let at = list_at.index(j);
-            let (key, mut values) = (expression.text("key"), BTreeSet::new());
+            let key = expression.text("key");
+            let mut values = BTreeSet::new();
             if expression.list("values").is_empty() {
                 errors.push(Error::required(&at.child("values"), ""));
             }

@@ -52,7 +52,9 @@ pub const DRIVER: Row = Row {
         validate: validate_driver,
         validate_update: |new, old| {
             let mut errors = validate_driver(new);
-            let (at, spec, before) = (Path::new("spec"), new.field("spec"), old.field("spec"));
+            let at = Path::new("spec");
+            let spec = new.field("spec");
+            let before = old.field("spec");
             if spec.field("attachRequired") != before.field("attachRequired") {
                 // The path is upstream's.
                 let value = spec.field("attachRequired").clone();
@@ -82,7 +84,8 @@ fn default_driver(driver: &mut Object) {
 
 fn validate_driver(driver: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), driver.field("spec"));
+    let at = Path::new("spec");
+    let spec = driver.field("spec");
     let policies = &["File", "None", "ReadWriteOnceWithFSType"];
     check::optional_choice(&mut errors, &at, spec, "fsGroupPolicy", policies);
     token_requests(&mut errors, &at.child("tokenRequests"), spec.list("tokenRequests"));
@@ -106,7 +109,8 @@ fn validate_driver(driver: &Object) -> ErrorList {
 fn token_requests(errors: &mut ErrorList, at: &Path, requests: &[Value]) {
     let is_repeated = repeats(requests.iter().map(|item| item.text("audience")));
     for (i, request) in requests.iter().enumerate() {
-        let (at, audience) = (at.index(i), request.text("audience"));
+        let at = at.index(i);
+        let audience = request.text("audience");
         if is_repeated[i] {
             errors.push(Error::duplicate(&at.child("audience"), audience));
             continue;

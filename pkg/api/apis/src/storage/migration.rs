@@ -39,8 +39,10 @@ pub const ROW: Row = Row {
 
 fn validate(migration: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, resource) = (Path::new("spec").child("resource"), migration.field("spec").field("resource"));
-    let (plural, group) = (resource.text("resource"), resource.text("group"));
+    let at = Path::new("spec").child("resource");
+    let resource = migration.field("spec").field("resource");
+    let plural = resource.text("resource");
+    let group = resource.text("group");
     let mut refuse = |field: &str, value: &str, reasons: Vec<String>| {
         if !reasons.is_empty() {
             errors.push(Error::invalid(&at.child(field), value, reasons.join(",")));
@@ -73,19 +75,23 @@ fn is_version(text: &str) -> bool {
 fn validate_status_update(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
     let at = Path::new("status");
-    let (status, before) = (new.field("status"), old.field("status"));
-    let (version, known) = (status.text("resourceVersion"), before.text("resourceVersion"));
+    let status = new.field("status");
+    let before = old.field("status");
+    let version = status.text("resourceVersion");
+    let known = before.text("resourceVersion");
     let path = at.child("resourceVersion");
     if !version.is_empty() && !is_version(version) {
         errors.push(Error::invalid(&path, version, format!("resource version is not well formed: {version}")));
     }
     let path_of_conditions = at.child("conditions");
-    let (list, then) = (status.list("conditions"), before.list("conditions"));
+    let list = status.list("conditions");
+    let then = before.list("conditions");
     conditions::validate(&mut errors, &path_of_conditions, list);
     if !known.is_empty() && known != version {
         errors.push(Error::invalid(&path, version, "field is immutable"));
     }
-    let (succeeded, failed) = (is_true(list, "Succeeded"), is_true(list, "Failed"));
+    let succeeded = is_true(list, "Succeeded");
+    let failed = is_true(list, "Failed");
     let rules = [
         (succeeded && failed, "Both success and failed conditions cannot be true at the same time"),
         (is_true(then, "Succeeded") && !succeeded, "Success condition cannot be set to false once it is true"),

@@ -76,7 +76,8 @@ impl Versions for Converter<'_> {
             return Err(ApiError::internal(if Type::of(&given).is_none() {
                 not_registered(&given)
             } else {
-                let (from, to) = (&given, kind);
+                let from = &given;
+                let to = kind;
                 format!(
                     "converting ({}.{}) to ({}.{}): unknown conversion",
                     from.version, from.kind, to.version, to.kind

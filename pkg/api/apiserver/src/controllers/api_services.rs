@@ -28,7 +28,8 @@ type Right = HashMap<String, u64>;
 
 fn want<'r>(wanted: &mut Wanted, resource: &'r Resource, priority: impl Fn(&'r str) -> (i64, i64)) {
     for version in &resource.versions {
-        let (group, version) = (resource.group, version.name);
+        let group = resource.group;
+        let version = version.name;
         wanted.entry(format!("{version}.{group}")).or_insert_with(|| {
             let (minimum, own) = priority(version);
             json!({ "group": group, "version": version, "groupPriorityMinimum": minimum, "versionPriority": own })
@@ -51,7 +52,8 @@ pub async fn write(server: &State) -> ApiResult<()> {
 pub async fn run(server: Arc<State>) -> ApiResult<()> {
     let registry = &server.config.registry;
     let mut registrations = Writer::of(&server).watch(GROUP, PLURAL)?;
-    let (mut kinds, mut right) = (registry.kinds(), Right::new());
+    let mut kinds = registry.kinds();
+    let mut right = Right::new();
     loop {
         // Read before the catalogue: if an APIService is gone, its definition is then known to be gone too.
         let stored = registry.read_all(GROUP, PLURAL, "");
@@ -90,7 +92,9 @@ async fn settle(
     let mut writes: Vec<Pending<'_>> = Vec::new();
     for one in stored {
         let name = one.key().rsplit('/').next().unwrap_or_default();
-        let (kept, spec, revision) = (one.attributes().label(LABEL), wanted.remove(name), one.revision().get());
+        let kept = one.attributes().label(LABEL);
+        let spec = wanted.remove(name);
+        let revision = one.revision().get();
         match spec {
             Some(_) if before.get(name) == Some(&revision) => drop(right.insert(name.to_owned(), revision)),
             Some(spec) if kept.is_some_and(is_ours) && one.decode()["spec"] != spec => {

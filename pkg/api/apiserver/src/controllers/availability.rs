@@ -101,7 +101,8 @@ async fn changed(backends: &mut Option<(Watch, Watch)>) -> ApiResult<Option<(Str
         let WatchEvent::Change { object, .. } = event? else { continue };
         // Keys end with namespace and name.
         let mut parts = object.key().rsplit('/');
-        let (name, namespace) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let name = parts.next().unwrap_or_default();
+        let namespace = parts.next().unwrap_or_default();
         let name = if is_service { Some(name) } else { object.attributes().label("kubernetes.io/service-name") };
         if let Some(name) = name {
             return Ok(Some((namespace.to_owned(), name.to_owned())));
@@ -170,7 +171,8 @@ fn ask_due(server: &Arc<State>, known: &mut BTreeMap<String, Known>, running: &m
         one.busy = true;
         // Unless a change requires an earlier check.
         one.next = now + INTERVAL;
-        let (server, remote) = (server.clone(), one.remote.clone());
+        let server = server.clone();
+        let remote = one.remote.clone();
         let asked = async move {
             let verdict = check(&server, &remote).await;
             (remote, verdict)

@@ -74,7 +74,8 @@ pub async fn check(server: &State, remote: &Remote) -> Verdict {
 /// Checks that the Service exists and has endpoints.
 fn find_backend(server: &State, remote: &Remote) -> Result<(), (&'static str, String)> {
     let registry = &server.config.registry;
-    let (namespace, name) = (remote.service.str_at("namespace"), remote.service.str_at("name"));
+    let namespace = remote.service.str_at("namespace");
+    let name = remote.service.str_at("name");
     let port = remote.service.i64_at("port").unwrap_or(443);
     let Some(service) = registry.read("", "services", namespace, name) else {
         return Err(("ServiceNotFound", format!("service/{name} in {namespace:?} is not present")));

@@ -128,7 +128,8 @@ impl Writer<'_> {
 
     /// Publishes the ranges of Service addresses as a ServiceCIDR.
     async fn service_cidr(&self) -> ApiResult<()> {
-        let (group, plural) = ("networking.k8s.io", "servicecidrs");
+        let group = "networking.k8s.io";
+        let plural = "servicecidrs";
         let ranges: Vec<String> = self.registry.service_options().ranges.iter().map(ToString::to_string).collect();
         let object = json!({
             "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": { "name": SERVICE },

@@ -40,7 +40,8 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
             let uid = definition.uid();
             if deletion::is_awaited(definition) && going.get(&name).is_none_or(|going| going != uid) {
                 going.insert(name, uid.to_owned());
-                let (server, definition) = (server.clone(), definition.clone());
+                let server = server.clone();
+                let definition = definition.clone();
                 server.shutdown.clone().spawn(async move { end(&server, &definition).await });
             }
         }

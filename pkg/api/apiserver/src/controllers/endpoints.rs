@@ -107,7 +107,8 @@ pub fn at_start(server: &State) -> BTreeSet<String> {
 /// Watches the Leases of all servers, starting at the newest revision.
 pub fn watch_leases(server: &State) -> ApiResult<registry::Watch> {
     let writer = Writer::of(server);
-    let (registry, found) = (writer.registry, writer.found(GROUP, "leases")?);
+    let registry = writer.registry;
+    let found = writer.found(GROUP, "leases")?;
     let selection = Selection::parse(found.resource, SELECTOR, "")?;
     let query = WatchQuery { selection, resource_version: registry.revision().to_string(), ..WatchQuery::default() };
     registry.watch(found.resource, Some(NAMESPACE), query)
@@ -122,7 +123,8 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
     }
     let own = format!("{PREFIX}{}", server.config.name);
     let mut watch = watch_leases(&server)?;
-    let (mut seen, mut next_renewal) = (Sightings::default(), Instant::now());
+    let mut seen = Sightings::default();
+    let mut next_renewal = Instant::now();
     let mut renewed = Instant::now();
     loop {
         // Without a majority, a write would only fail and delay the next attempt.
@@ -266,7 +268,8 @@ mod tests {
 
     #[test]
     fn a_server_expires_when_its_lease_stays_unchanged() {
-        let (start, mut seen) = (Instant::now(), Sightings::default());
+        let start = Instant::now();
+        let mut seen = Sightings::default();
         let alive = |seen: &Sightings, after: u64| {
             let now = start + Duration::from_secs(after);
             seen.alive("apiserver-a", now).map(str::to_owned).collect::<Vec<_>>()
@@ -286,7 +289,8 @@ mod tests {
 
     #[test]
     fn a_thawed_server_does_not_take_the_others_for_dead() {
-        let (start, mut seen) = (Instant::now(), Sightings::default());
+        let start = Instant::now();
+        let mut seen = Sightings::default();
         seen.update(&[lease("apiserver-b", "10.0.0.2", "x")], start);
         let thawed = start + 4 * ALIVE;
         seen.excuse_pause(start, thawed);

@@ -208,7 +208,8 @@ mod tests {
     #[test]
     fn mandatory_specs_are_restored_except_for_lending() {
         let mut levels = defaults::levels();
-        let (catch_all, exempt) = (levels.remove(1), levels.remove(0));
+        let catch_all = levels.remove(1);
+        let exempt = levels.remove(0);
         let mut edited = catch_all.clone();
         edited["metadata"]["annotations"][AUTO_UPDATE] = "false".into();
         edited["spec"]["limited"]["nominalConcurrencyShares"] = 500.into();

@@ -44,7 +44,8 @@ pub async fn start(server: &Arc<State>) -> ApiResult<()> {
     run("event-expiry", |server| Box::pin(async move { server.config.registry.expire_events().await }));
     run("node-ports", |server| Box::pin(async move { server.config.registry.keep_node_ports().await }));
     leave_endpoints_at_shutdown(server.clone());
-    let (registry, shutdown) = (server.config.registry.clone(), server.shutdown.clone());
+    let registry = server.config.registry.clone();
+    let shutdown = server.shutdown.clone();
     server.shutdown.spawn(async move { registry.keep_service_addresses(shutdown).await });
     Ok(())
 }

@@ -42,7 +42,8 @@ pub fn start(server: &Arc<State>) {
 /// Updates the ConfigMap for extension API servers when the authorities are replaced.
 async fn publish_authorities(server: Arc<State>) -> ApiResult<()> {
     let authorities = &server.config.client_authorities;
-    let (mut clients, mut proxies) = (authorities.clients.roots().changes(), authorities.request_header.changes());
+    let mut clients = authorities.clients.roots().changes();
+    let mut proxies = authorities.request_header.changes();
     loop {
         bootstrap::publish_authorities(&server).await?;
         tokio::select! {

@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn each_text_is_sent_once_and_long_ones_are_truncated() {
         let own = |text: &str| text.to_owned();
-        let (quoted, plain) = (own(r#"unknown field "a\b""#), own("plain"));
+        let quoted = own(r#"unknown field "a\b""#);
+        let plain = own("plain");
         assert_eq!(sent(&[&[quoted.clone(), own("")], &[plain.clone(), quoted.clone()]]), [quoted, plain]);
 
         let long: Vec<String> = (0..30).map(|i| format!("{i:02}{}", "é".repeat(300))).collect();

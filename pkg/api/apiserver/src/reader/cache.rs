@@ -226,7 +226,8 @@ mod tests {
         world.create("serviceaccounts", "ServiceAccount", "a", "default").await;
         world.create("serviceaccounts", "ServiceAccount", "b", "default").await;
         let read = |namespace| world.kind("serviceaccounts").get(&world.registry, namespace, "default").unwrap();
-        let (a, b) = (read("a"), read("b"));
+        let a = read("a");
+        let b = read("b");
         world.create("serviceaccounts", "ServiceAccount", "a", "other").await;
         assert!(Arc::ptr_eq(&b, &read("b")), "other namespaces are not affected");
         assert_eq!(a, read("a"));

@@ -66,7 +66,8 @@ impl Lister for TokenLister {
         let token = STANDARD.decode(object.str_at("data/token")).unwrap_or_default();
         let deletion_timestamp = parse_seconds(object.meta_str("deletionTimestamp"));
         let label = |name: &str| object["metadata"]["labels"][name].as_str().unwrap_or_default();
-        let (last_used, is_invalid) = (label(LAST_USED).to_owned(), !label(INVALID_SINCE).is_empty());
+        let last_used = label(LAST_USED).to_owned();
+        let is_invalid = !label(INVALID_SINCE).is_empty();
         Some(BoundObject { uid: object.uid().to_owned(), deletion_timestamp, token, last_used, is_invalid })
     }
 
@@ -75,7 +76,8 @@ impl Lister for TokenLister {
     }
 
     fn note_use(&self, namespace: &str, secret: &str, day: String) {
-        let (registry, object) = (self.0.clone(), json!({ "metadata": { "namespace": namespace, "name": secret } }));
+        let registry = self.0.clone();
+        let object = json!({ "metadata": { "namespace": namespace, "name": secret } });
         tokio::spawn(async move {
             if let Err(error) = Writer::new(&registry).label("", "secrets", object, LAST_USED, &day).await {
                 tracing::warn!(%error, "cannot write the day of a token's last use");

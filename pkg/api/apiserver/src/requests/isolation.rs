@@ -63,7 +63,8 @@ async fn weigh<'a>(
     body: RequestBody,
 ) -> ApiResult<(RequestBody, usize, Option<SemaphorePermit<'a>>)> {
     let announced = body.size_hint().exact().and_then(|length| u32::try_from(length).ok());
-    let (buffers, mut buffer) = (&context.server.lanes.buffers, None);
+    let buffers = &context.server.lanes.buffers;
+    let mut buffer = None;
     // No waiting here: an unread body takes the window of its HTTP/2 connection from those that have a share.
     let reserve = |length| {
         if length > LARGE_BODY && buffer.is_none() {
@@ -102,8 +103,11 @@ async fn timed(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> 
 /// `share` is released when the work ends, which can be after the client has left.
 async fn in_slow_lane(context: &Context<'_>, body: RequestBody, share: impl Send + 'static) -> ApiResult<Response> {
     let Some(lane) = &*SLOW_LANE else { return timed(context, body).await };
-    let (server, parts) = (Arc::clone(context.server), context.parts.clone());
-    let (user, is_in_process, trail) = (context.user.clone(), context.is_in_process, context.trail.clone());
+    let server = Arc::clone(context.server);
+    let parts = context.parts.clone();
+    let user = context.user.clone();
+    let is_in_process = context.is_in_process;
+    let trail = context.trail.clone();
     let is_caught_up = context.is_caught_up;
     let home = Handle::current();
     let work = async move {

@@ -87,7 +87,8 @@ mod tests {
             } })
         };
         let at = |text: &str| text.parse::<Timestamp>().unwrap();
-        let (early, late) = (at("2026-01-01T00:00:15Z"), at("2026-01-01T00:00:16Z"));
+        let early = at("2026-01-01T00:00:15Z");
+        let late = at("2026-01-01T00:00:16Z");
         for (lease, now, healthy) in [
             (Some(lease("a")), early, true),
             (Some(lease("a")), late, false),

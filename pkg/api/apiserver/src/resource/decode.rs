@@ -69,7 +69,8 @@ fn read_tree(
 
 /// The error for a body without a recognizable kind.
 fn unrecognized(kind: &GroupVersionKind, why: &str, bytes: &[u8]) -> ApiError {
-    let (kind, summary) = (&kind.kind, summary(bytes));
+    let kind = &kind.kind;
+    let summary = summary(bytes);
     ApiError::bad_request(format!("the object provided is unrecognized (must be of type {kind}): {why} ({summary})"))
 }
 
@@ -222,7 +223,8 @@ fn keep_reset(object: &mut Value) {
 /// Sets a missing apiVersion and kind, and refuses others than the endpoint's.
 fn settle_kind(object: &mut Value, expected: &Expected<'_>) -> ApiResult<()> {
     let kind = &expected.kind;
-    let (api_version, name) = (object.api_version(), object.kind());
+    let api_version = object.api_version();
+    let name = object.kind();
     if name == kind.kind && is_of(api_version, kind) {
         return Ok(());
     }
@@ -248,7 +250,8 @@ fn is_of(api_version: &str, kind: &GroupVersionKind) -> bool {
 
 /// The error for a body that is not an object of a custom kind.
 fn not_custom(given: &GroupVersionKind, kind: &GroupVersionKind, object: &Value) -> ApiError {
-    let (version, wanted) = (given.group_version(), kind.group_version());
+    let version = given.group_version();
+    let wanted = kind.group_version();
     if version != wanted {
         return ApiError::bad_request(format!(
             "the API version in the data ({version}) does not match the expected API version ({wanted})"
@@ -261,7 +264,8 @@ fn not_custom(given: &GroupVersionKind, kind: &GroupVersionKind, object: &Value)
 
 /// The error for another kind: an unknown one, another version of the expected one, or a different one.
 fn other_kind(given: &GroupVersionKind, kind: &GroupVersionKind) -> ApiError {
-    let (version, expected) = (given.group_version(), kind.group_version());
+    let version = given.group_version();
+    let expected = kind.group_version();
     let package = |group: &str| go_package(group).to_owned();
     let why = if schema::Type::of(given).is_none() {
         not_registered(given)
@@ -270,10 +274,12 @@ fn other_kind(given: &GroupVersionKind, kind: &GroupVersionKind) -> ApiError {
             "the API version in the data ({version}) does not match the expected API version ({expected})"
         ));
     } else {
-        let (from, to) = (&given.kind, &kind.kind);
+        let from = &given.kind;
+        let to = &kind.kind;
         format!("converting ({}.{from}) to ({}.{to}): unknown conversion", given.version, package(&kind.group))
     };
-    let (named, version) = (&given.kind, &given.version);
+    let named = &given.kind;
+    let version = &given.version;
     ApiError::bad_request(format!("{named} in version {version:?} cannot be handled as a {}: {why}", kind.kind))
 }
 

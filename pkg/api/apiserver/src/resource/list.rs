@@ -66,7 +66,8 @@ fn spliced(
     page: &ListPage,
     media: Media,
 ) -> ApiResult<Response> {
-    let (headers, bodies) = (context.headers(), page.items.iter().map(|item| item.body()));
+    let headers = context.headers();
+    let bodies = page.items.iter().map(|item| item.body());
     Ok(match media.form {
         Form::Whole => splice::json(headers, head, "items", bodies.cloned().collect(), is_built_in(found)),
         Form::Table => {

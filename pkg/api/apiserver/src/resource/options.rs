@@ -57,7 +57,8 @@ fn manager_errors(name: &str) -> field::ErrorList {
 }
 
 fn selection(context: &Context<'_>, found: Found<'_>) -> ApiResult<Selection> {
-    let (labels, fields) = (context.query.get("labelSelector"), context.query.get("fieldSelector"));
+    let labels = context.query.get("labelSelector");
+    let fields = context.query.get("fieldSelector");
     if labels.is_empty() && fields.is_empty() {
         return Ok(Selection::default());
     }

@@ -133,7 +133,8 @@ async fn token(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> Ap
 
 /// The request is for the account in the path. The response names it.
 fn settle_token_owner(kind: &GroupVersionKind, request: &mut Value, account: &Value) -> ApiResult<()> {
-    let (wanted, actual) = (request.uid(), account.uid());
+    let wanted = request.uid();
+    let actual = account.uid();
     if !wanted.is_empty() && wanted != actual {
         let resource = GroupResource::new(&*kind.group, &*kind.kind);
         let why =
@@ -169,7 +170,8 @@ async fn scale(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> Ap
             if patch_type == PatchType::Apply {
                 let configuration = patch::Configuration::read(context, &bytes)?;
                 let check = |_: &Value, _: Option<&Value>| configuration.warnings().map(drop);
-                let (config, force) = (&configuration.object, configuration.force);
+                let config = &configuration.object;
+                let force = configuration.force;
                 registry.update_scale(&call, Change::Apply(Application { config, force, check: &check })).await?
             } else {
                 let patch = patch::Patch::read(context, &kind, &bytes)?;

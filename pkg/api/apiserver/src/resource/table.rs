@@ -91,7 +91,8 @@ pub fn stored_row(found: Found<'_>, options: Options, body: &[u8], now: i64) -> 
 
 /// The needed parts of a stored object as a tree, and the text of its metadata.
 fn read(body: &[u8], needed: Projection) -> Option<(Value, &[u8])> {
-    let (mut fields, mut metadata) = (Map::new(), &b"{}"[..]);
+    let mut fields = Map::new();
+    let mut metadata = &b"{}"[..];
     Cursor::new(body).fields(|cursor, name| {
         let rest = cursor.rest();
         cursor.project_field(needed, name, &mut fields)?;

@@ -121,7 +121,8 @@ fn deletion_status(found: Found<'_>, body: &Bytes, media: Media) -> ApiResult<Re
 }
 
 fn of_kind(found: Found<'_>) -> Details {
-    let (group, kind) = (found.resource.group.to_owned(), found.resource.plural.to_owned());
+    let group = found.resource.group.to_owned();
+    let kind = found.resource.plural.to_owned();
     Details { group, kind, ..Details::default() }
 }
 

@@ -68,7 +68,8 @@ pub async fn forward(context: &Context<'_>, remote: &Remote, body: RequestBody) 
         return Ok(failed(StatusCode::SERVICE_UNAVAILABLE, "service unavailable"));
     }
     let outbound = &context.server.aggregation.outbound;
-    let (place, uri) = (remote.place(), &context.parts.uri);
+    let place = remote.place();
+    let uri = &context.parts.uri;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let answer = if context.headers().contains_key(UPGRADE) && context.upgrade.lock().is_some() {
         let stream = match outbound.connect(&place, &remote.trust).await {

@@ -14,7 +14,8 @@ pub async fn admit(context: &Context<'_>, found: Found<'_>, sub: &Subresource) -
     let kind = GroupVersionKind::new(group, version, kind);
     let asked = options(context, &kind);
     let mut object = asked.clone();
-    let (operation, name) = (Operation::Connect, call.name);
+    let operation = Operation::Connect;
+    let name = call.name;
     let review = Review { call: &call, operation, name, kind: Some(kind), deletion: None };
     call.admission.mutate(&review, Some(&mut object), None).await?;
     if object != asked {

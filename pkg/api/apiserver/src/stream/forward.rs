@@ -93,7 +93,8 @@ fn switch(context: &Context<'_>, response: &mut http::Response<Incoming>) -> Api
     let task = shutdown.clone();
     shutdown.spawn(async move {
         let (Ok(client), Ok(backend)) = (client.await, backend.await) else { return };
-        let (mut client, mut backend) = (TokioIo::new(client), TokioIo::new(backend));
+        let mut client = TokioIo::new(client);
+        let mut backend = TokioIo::new(backend);
         // Ends when both directions have ended, or one fails.
         let copied = task.race(tokio::io::copy_bidirectional(&mut client, &mut backend)).await;
         if let Some(Err(error)) = copied {

@@ -53,7 +53,8 @@ pub fn rewrite(page: &str, change: impl Fn(&str) -> Option<String>) -> String {
 
 /// The positions of the values of all attributes in [`LINKS`].
 fn links(page: &str) -> impl Iterator<Item = Range<usize>> {
-    let (mut wanted, mut is_link): (&[&str], bool) = (&[], false);
+    let mut wanted: &[&str] = &[];
+    let mut is_link: bool = false;
     let mut emitter = CallbackEmitter::new(move |event: CallbackEvent<'_>, span: Span<usize>| {
         match event {
             CallbackEvent::OpenStartTag { name } => {

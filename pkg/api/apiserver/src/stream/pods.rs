@@ -104,8 +104,9 @@ fn container_of(context: &Context<'_>, pod: &Value) -> ApiResult<String> {
     let names = |field: &str| -> Vec<String> {
         pod.array_at(field).iter().map(|container| container.str_at("name").to_owned()).collect()
     };
-    let (regular, init, ephemeral) =
-        (names("spec/containers"), names("spec/initContainers"), names("spec/ephemeralContainers"));
+    let regular = names("spec/containers");
+    let init = names("spec/initContainers");
+    let ephemeral = names("spec/ephemeralContainers");
     let wanted = context.query.get("container");
     if !wanted.is_empty() {
         let known = [&regular, &init, &ephemeral].into_iter().flatten().any(|name| name == wanted);

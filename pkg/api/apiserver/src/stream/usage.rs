@@ -63,7 +63,8 @@ fn resource_list() -> Value {
 
 /// The nodes or pods that the request selects.
 fn selected(context: &Context<'_>) -> ApiResult<Vec<StoredObject>> {
-    let (info, query) = (&context.info, &context.query);
+    let info = &context.info;
+    let query = &context.query;
     let found = context.registry().built_in().newest("", info.resource).ok_or_else(ApiError::page_not_found)?;
     let selection = Selection::parse(found.resource, query.get("labelSelector"), query.get("fieldSelector"))?;
     let query = ListQuery { selection, ..ListQuery::default() };

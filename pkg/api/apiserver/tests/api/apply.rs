@@ -499,7 +499,8 @@ async fn managed_fields_can_be_reset() {
 #[tokio::test]
 async fn versions_of_one_kind_share_their_owners() {
     let api = Api::start().await;
-    let (v1, v2) = ("/apis/autoscaling/v1", "/apis/autoscaling/v2");
+    let v1 = "/apis/autoscaling/v1";
+    let v2 = "/apis/autoscaling/v2";
     let place = "namespaces/default/horizontalpodautoscalers";
     let target = json!({ "apiVersion": "apps/v1", "kind": "Deployment", "name": "web" });
     let old = |percent: i64| {
@@ -601,7 +602,8 @@ async fn subresources_own_only_the_fields_they_write() {
     });
     api.post(&format!("{pods}?fieldManager=a"), &pod).await.expect(201);
     let strategic = |path: &str, query: &str, patch: Value| {
-        let (path, body) = (format!("{pods}/p/{path}?fieldManager={query}"), patch.to_string());
+        let path = format!("{pods}/p/{path}?fieldManager={query}");
+        let body = patch.to_string();
         let api = &api;
         async move { api.send_bytes("PATCH", &path, "application/strategic-merge-patch+json", body).await }
     };

@@ -69,11 +69,13 @@ impl Tried<'_> {
         }
         let done = self.send(false).await;
         let codes = (tried.code, done.code);
-        let (tried, done) = (tried.json(), done.json());
+        let tried = tried.json();
+        let done = done.json();
         if codes.0 != codes.1 || codes.1 >= 300 || owners(&tried) != owners(&done) {
             faults.push(format!("{what}: {codes:?} {tried} {done}"));
         } else {
-            let (tried, done) = (same(tried), same(done.clone()));
+            let tried = same(tried);
+            let done = same(done.clone());
             faults.extend((tried != done).then(|| format!("{what}: {tried} {done}")));
         }
         done

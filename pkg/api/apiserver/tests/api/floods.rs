@@ -60,7 +60,8 @@ async fn floods_of_frames_are_limited_and_close_the_connection() {
         let mut out = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         out.extend(frame(SETTINGS, 0, 0, &[]));
         out.extend(prelude());
-        let (mut number, mut taken) = (0, 0);
+        let mut number = 0;
+        let mut taken = 0;
         loop {
             while out.len() < PIECE {
                 out.extend(piece(number));

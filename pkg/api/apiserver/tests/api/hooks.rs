@@ -38,7 +38,8 @@ fn identity(leaf: &Leaf) -> pki::Identity {
 
 async fn accept(listener: TcpListener, tls: TlsAcceptor, state: Arc<State>) {
     while let Ok((stream, _)) = listener.accept().await {
-        let (tls, state) = (tls.clone(), state.clone());
+        let tls = tls.clone();
+        let state = state.clone();
         tokio::spawn(async move {
             // Clients that do not trust the certificate disconnect.
             let Ok(stream) = tls.accept(stream).await else { return };

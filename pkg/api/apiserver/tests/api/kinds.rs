@@ -30,7 +30,8 @@ async fn unknown_and_duplicate_fields_are_reported_for_every_kind() {
                 let path = format!("{}?dryRun=All&fieldValidation={mode}", collection(row));
                 api.send_bytes("POST", &path, media, text.clone()).await
             };
-            let (version, kind) = (row.versions[0], row.kind);
+            let version = row.versions[0];
+            let kind = row.kind;
             let errors = match media {
                 "application/yaml" => format!("yaml: unmarshal errors:\n  {}, {}, {}", told[0], told[1], told[2]),
                 _ => told.join(", "),

@@ -296,7 +296,8 @@ async fn a_flood_of_reset_streams_closes_the_connection() {
             (number, u32::from_be_bytes([entry[2], entry[3], entry[4], entry[5]]))
         })
         .collect();
-    let (streams, headers) = (3, 6);
+    let streams = 3;
+    let headers = 6;
     assert!(settings.contains(&(streams, 1000)), "{settings:?}");
     assert!(settings.contains(&(headers, 64 << 10)), "{settings:?}");
     let goodbye = frames.iter().find(|(kind, _)| *kind == goaway_frame).expect("the server sends the reason");

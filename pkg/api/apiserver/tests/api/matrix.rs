@@ -203,7 +203,8 @@ async fn contradictory_watch_options_are_refused() {
 async fn watches_start_at_the_requested_revision() {
     let (api, versions) = prepared().await;
     let path = |query: &str| format!("{MAPS}?watch=1&timeoutSeconds=1&{query}");
-    let (b, last) = (&versions[1], &versions[3]);
+    let b = &versions[1];
+    let last = &versions[3];
     let initial = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
     let added = "ADDED a, ADDED b, ADDED c";
     for (query, want) in [

@@ -120,7 +120,8 @@ async fn patches_with_invalid_results_are_refused() {
     api.post(MAPS, &config_map("a", "1")).await.expect(201);
     let path = format!("{MAPS}/a");
     let send = |media: &'static str, query: &'static str, patch: &'static str| {
-        let (api, path) = (&api, format!("{path}{query}"));
+        let api = &api;
+        let path = format!("{path}{query}");
         async move { api.send_bytes("PATCH", &path, media, patch).await }
     };
     let strategic = "application/strategic-merge-patch+json";
@@ -187,7 +188,8 @@ async fn concurrent_patches_lose_nothing_and_updates_conflict() {
     let created = api.post(MAPS, &config_map("a", "1")).await.expect(201);
     let path = format!("{MAPS}/a");
     let patches = (0..20).map(|n| {
-        let (api, path) = (&api, &path);
+        let api = &api;
+        let path = &path;
         async move { api.merge(path, &json!({ "data": { format!("k{n}"): "1" } })).await.expect(200) }
     });
     futures::future::join_all(patches).await;

@@ -79,7 +79,8 @@ async fn a_pod_is_bound_once_and_deleted_gracefully() {
 #[tokio::test]
 async fn a_bound_pod_gets_labels_from_its_binding_and_node() {
     let api = Api::start().await;
-    let (zone, region) = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region");
+    let zone = "topology.kubernetes.io/zone";
+    let region = "topology.kubernetes.io/region";
     let labels = json!({ (zone): "eu-1", (region): "eu", "other": "x" });
     let node = json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": "n1", "labels": labels } });
     api.post("/api/v1/nodes", &node).await.expect(201);

@@ -106,7 +106,8 @@ async fn a_scale_is_admitted_as_a_scale_and_an_eviction_is_no_deletion() {
             json!({ "matchConstraints": { "resourceRules": [rule] }, "validations": [{ "expression": expression }] });
         bind(&api, "ValidatingAdmissionPolicy", name, resource, spec, json!({ "validationActions": ["Deny"] })).await;
     }
-    let (deployments, pods) = ("/apis/apps/v1/namespaces/default/deployments", "/api/v1/namespaces/default/pods");
+    let deployments = "/apis/apps/v1/namespaces/default/deployments";
+    let pods = "/api/v1/namespaces/default/pods";
     let pod = json!({ "metadata": { "name": "web", "labels": { "a": "b" } }, "spec": { "containers": [{ "name": "a", "image": "a" }] } });
     let spec = json!({ "selector": { "matchLabels": { "a": "b" } }, "template": pod });
     api.post(deployments, &json!({ "metadata": { "name": "web" }, "spec": spec })).await.expect(201);

@@ -24,7 +24,8 @@ async fn services_get_addresses_and_ports_once() {
     let kubernetes = api.get(&format!("{SERVICES}/kubernetes")).await.expect(200);
     assert_eq!(kubernetes["spec"]["clusterIP"], "10.43.0.1");
     let a = api.post(SERVICES, &service("a", json!({ "type": "NodePort" }))).await.expect(201);
-    let (address, port) = (a.str_at("spec/clusterIP"), a["spec"]["ports"][0]["nodePort"].as_i64().unwrap());
+    let address = a.str_at("spec/clusterIP");
+    let port = a["spec"]["ports"][0]["nodePort"].as_i64().unwrap();
     assert!(address.starts_with("10.43."), "{a}");
     assert_eq!(a["spec"]["clusterIPs"], json!([address]));
     assert_eq!((&a["spec"]["ipFamilies"], &a["spec"]["ipFamilyPolicy"]), (&json!(["IPv4"]), &json!("SingleStack")));

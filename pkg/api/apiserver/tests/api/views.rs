@@ -160,7 +160,8 @@ async fn discovery_lines(api: &Api) -> String {
                 let words = resource[field].as_array().into_iter().flatten().filter_map(|word| word.as_str());
                 words.collect::<Vec<_>>().join(",")
             };
-            let (name, kind) = (resource["name"].as_str().unwrap(), resource["kind"].as_str().unwrap());
+            let name = resource["name"].as_str().unwrap();
+            let kind = resource["kind"].as_str().unwrap();
             let scope = if resource["namespaced"] == true { "namespaced" } else { "cluster" };
             let lists = [list("verbs"), list("shortNames"), list("categories")].join(" | ");
             lines.push(format!("{version} {name} {kind} {scope} {lists}"));

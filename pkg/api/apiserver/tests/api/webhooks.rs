@@ -67,7 +67,8 @@ async fn webhooks_change_and_refuse_over_few_connections() {
 async fn the_failure_policy_decides_without_a_response() {
     let api = Api::start().await;
     let hooks = Hooks::start(&[b"h2"]).await;
-    let (open, stranger) = (Hooks::start(&[b"h2"]).await, Hooks::start(&[b"h2"]).await);
+    let open = Hooks::start(&[b"h2"]).await;
+    let stranger = Hooks::start(&[b"h2"]).await;
     let host = format!("https://localhost:{}", hooks.port);
     // A port that this test opened and closed.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -289,8 +290,8 @@ async fn answers_that_change_the_identity_of_an_object_are_not_stored() {
         ("/metadata/labels/a", json!(5), "invalid metadata"),
         ("/metadata/namespace", json!("kube-system"), "namespace"),
     ] {
-        let (metadata, spec) =
-            (json!({"name": "g", "labels": {"a": "b"}}), json!({"fault": {"at": at, "value": value}}));
+        let metadata = json!({"name": "g", "labels": {"a": "b"}});
+        let spec = json!({"fault": {"at": at, "value": value}});
         let gadget = json!({"apiVersion": "hooks.test/v2", "kind": "Gadget", "metadata": metadata, "spec": spec});
         let refusal = api.post("/apis/hooks.test/v2/namespaces/default/gadgets", &gadget).await.refused(500);
         assert!(refusal.contains(why), "{at}: {refusal}");

@@ -207,7 +207,8 @@ async fn some_kinds_require_a_resource_version() {
 async fn invalid_owners_and_finalizers_have_upstreams_errors() {
     let api = Api::start().await;
     let owner = |kind: &str, name: &str, controller: bool| json!({ "apiVersion": "v1", "kind": kind, "name": name, "uid": "u", "controller": controller });
-    let (first, second) = (owner("Pod", "p", true), owner("Pod", "q", true));
+    let first = owner("Pod", "p", true);
+    let second = owner("Pod", "q", true);
     let both = json!([first, second]);
     for (field, value, want) in [
         (

@@ -160,7 +160,9 @@ fn json_patch(random: &mut Filler) -> Value {
     let any = |list: &[&'static str], random: &mut Filler| list[random.below(list.len() as u64) as usize];
     (0..1 + random.below(4))
         .map(|_| {
-            let (op, path, from) = (any(&OPERATIONS, random), any(&PATHS, random), any(&PATHS, random));
+            let op = any(&OPERATIONS, random);
+            let path = any(&PATHS, random);
+            let from = any(&PATHS, random);
             json!({ "op": op, "path": path, "from": from, "value": object(random)["metadata"] })
         })
         .collect()

@@ -54,14 +54,17 @@ fn watch_for_hangs() {
 
 #[test]
 fn no_input_panics_hangs_or_uses_excessive_memory() {
-    let (seed, seconds) = (setting("SEED", 20_261_128), setting("FUZZ_SECONDS", 4));
+    let seed = setting("SEED", 20_261_128);
+    let seconds = setting("FUZZ_SECONDS", 4);
     println!("SEED={seed} FUZZ_SECONDS={seconds}");
     watch_for_hangs();
     let mut random = Filler::new(seed, Shape::Wild);
     let mut corpus = Corpus::default();
     let targets = targets::all();
     let end = Instant::now() + Duration::from_secs(seconds);
-    let (mut count, mut slowest, mut largest) = (0_u64, Duration::ZERO, 0);
+    let mut count = 0_u64;
+    let mut slowest = Duration::ZERO;
+    let mut largest = 0;
     while Instant::now() < end {
         let target = &targets[random.below(targets.len() as u64) as usize];
         let input = corpus.input(target.seeds, &mut random);
@@ -70,7 +73,8 @@ fn no_input_panics_hangs_or_uses_excessive_memory() {
         let before = memory::start();
         let started = Instant::now();
         let outcome = catch_unwind(AssertUnwindSafe(|| (target.run)(&input, random.clone())));
-        let (time, memory) = (started.elapsed(), memory::peak_since(before));
+        let time = started.elapsed();
+        let memory = memory::peak_since(before);
         *RUNNING.lock().unwrap() = None;
         assert!(outcome.is_ok(), "panic: {what}");
         assert!(time < TIME_MAX, "{time:?}: {what}");

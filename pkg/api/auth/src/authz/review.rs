@@ -24,7 +24,8 @@ impl ReviewedAccess {
     /// the caller for SelfSubjectAccessReview.
     pub fn read(review: &Value, me: Option<&UserInfo>) -> Self {
         let spec = review.get("spec").unwrap_or(&Value::Null);
-        let (resource, non_resource) = (spec.get("resourceAttributes"), spec.get("nonResourceAttributes"));
+        let resource = spec.get("resourceAttributes");
+        let non_resource = spec.get("nonResourceAttributes");
         let user = me.cloned().unwrap_or_else(|| user_of(spec));
         let text = |v: &Value, field: &str| v.get(field).and_then(Value::as_str).unwrap_or("").to_owned();
         let fields = ["namespace", "verb", "group", "version", "resource", "subresource", "name"];

@@ -214,7 +214,8 @@ mod tests {
     }
 
     fn put(graph: &NodeGraph, pod: Value) {
-        let (name, node) = (pod.name().to_owned(), pod.str_at("spec/nodeName").to_owned());
+        let name = pod.name().to_owned();
+        let node = pod.str_at("spec/nodeName").to_owned();
         graph.upsert_pod(("ns", &name), &node, move || pod);
     }
 

@@ -138,7 +138,8 @@ fn version_of(tree: &Value) -> Result<&'static str, String> {
     if !tree.is_object() && !tree.is_null() {
         return Err(format!("couldn't get version/kind; expected an object, got {tree}"));
     }
-    let (version, kind) = (tree.str_at("apiVersion"), tree.str_at("kind"));
+    let version = tree.str_at("apiVersion");
+    let kind = tree.str_at("kind");
     for (value, name) in [(kind, "Kind"), (version, "apiVersion")] {
         if value.is_empty() {
             return Err(format!("Object '{name}' is missing in '{tree}'"));

@@ -192,7 +192,8 @@ impl Issuers {
         let algorithm = Algorithm::named(token.algorithm()).filter(|algorithm| algorithms.contains(algorithm));
         let algorithm = algorithm.ok_or_else(|| {
             let names: Vec<&str> = algorithms.iter().map(|algorithm| algorithm.name()).collect();
-            let (expected, got) = (listed(&names), token.algorithm());
+            let expected = listed(&names);
+            let got = token.algorithm();
             refused(format!("oidc: id token signed with unsupported algorithm, expected {expected} got {got:?}"))
         })?;
         let known = issuer.source.known();

@@ -119,7 +119,8 @@ impl Mapping {
             let name = reading.text(expression, "username").map_err(MappingError::UsernameExpression)?;
             return if name.is_empty() { Err(MappingError::EmptyUsername) } else { Ok(name) };
         }
-        let (claims, mapping) = (reading.claims, &self.of.claim_mappings.username);
+        let claims = reading.claims;
+        let mapping = &self.of.claim_mappings.username;
         let claim = &mapping.claim;
         let name = claims::text(claims, claim).map_err(|why| MappingError::UsernameClaim(claim.clone(), why))?;
         if claim == "email" && claims.contains_key("email_verified") {
@@ -174,7 +175,8 @@ impl Mapping {
 
     fn check_required(&self, claims: &Claims) -> Result<(), MappingError> {
         for rule in self.of.claim_validation_rules.iter().filter(|rule| !rule.claim.is_empty()) {
-            let (claim, wanted) = (&rule.claim, &rule.required_value);
+            let claim = &rule.claim;
+            let wanted = &rule.required_value;
             if !claims.contains_key(claim) {
                 return Err(MappingError::RequiredMissing(claim.clone()));
             }

@@ -72,7 +72,8 @@ fn check(configuration: Configuration, own: &[String]) -> (Checked, ErrorList) {
         return (Checked::default(), vec![Error::too_many(&root, jwt.len(), AUTHENTICATORS_MAX)]);
     }
     let mut errors = ErrorList::new();
-    let (mut urls, mut discovery_urls) = (BTreeSet::new(), BTreeSet::new());
+    let mut urls = BTreeSet::new();
+    let mut discovery_urls = BTreeSet::new();
     let mut mappings = Vec::new();
     for (index, authenticator) in jwt.into_iter().enumerate() {
         let path = root.index(index);
@@ -151,7 +152,8 @@ fn url_rules(url: &str, own: &[String], path: &Path, errors: &mut ErrorList) {
 }
 
 fn audience_rules(issuer: &Issuer, path: &Path, errors: &mut ErrorList) {
-    let (audiences, policy) = (&issuer.audiences, issuer.audience_match_policy.as_str());
+    let audiences = &issuer.audiences;
+    let policy = issuer.audience_match_policy.as_str();
     let at = path.child("audiences");
     if audiences.is_empty() {
         return errors.push(Error::required(&at, format!("at least one {at} is required")));
@@ -192,7 +194,8 @@ fn compile(text: &str, about: About, is_rule: bool, path: &Path, errors: &mut Er
 }
 
 fn claim_rules(rules: &[ClaimValidationRule], path: &Path, errors: &mut ErrorList) -> Vec<Rule> {
-    let (mut claims, mut expressions) = (BTreeSet::new(), BTreeSet::new());
+    let mut claims = BTreeSet::new();
+    let mut expressions = BTreeSet::new();
     let mut compiled = Vec::new();
     for (index, rule) in rules.iter().enumerate() {
         let at = path.index(index);
@@ -276,7 +279,8 @@ fn extra(of: &ClaimMappings, path: &Path, errors: &mut ErrorList) -> Vec<(String
     let mut keys = BTreeSet::new();
     let mut compiled = Vec::new();
     for (index, mapping) in of.extra.iter().enumerate() {
-        let (at, key) = (path.index(index), mapping.key.as_str());
+        let at = path.index(index);
+        let key = mapping.key.as_str();
         key_rules(key, &at.child("key"), errors);
         if !keys.insert(key) {
             errors.push(Error::duplicate(&at.child("key"), key));
@@ -322,7 +326,8 @@ fn user_rules(rules: &[UserValidationRule], path: &Path, errors: &mut ErrorList)
     let mut expressions = BTreeSet::new();
     let mut compiled = Vec::new();
     for (index, rule) in rules.iter().enumerate() {
-        let (at, expression) = (path.index(index).child("expression"), rule.expression.as_str());
+        let at = path.index(index).child("expression");
+        let expression = rule.expression.as_str();
         if expression.is_empty() {
             errors.push(Error::required(&at, ""));
         } else if !expressions.insert(expression) {

@@ -81,7 +81,8 @@ fn check_binding(
     if same("subjects") && same("roleRef") {
         return Ok(());
     }
-    let (kind, role) = (new.str_at("roleRef/kind"), new.str_at("roleRef/name"));
+    let kind = new.str_at("roleRef/kind");
+    let role = new.str_at("roleRef/name");
     let namespace = new.namespace();
     let roles = if kind == "ClusterRole" { "clusterroles" } else { "roles" };
     let asked = Attributes::resource(user, "bind", GROUP, roles).named(role).in_namespace(namespace);

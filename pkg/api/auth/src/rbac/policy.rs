@@ -85,7 +85,8 @@ impl Policy {
 
     /// Removes an object.
     pub fn delete(&self, object: &Value) {
-        let (namespace, name) = (object.namespace(), object.name());
+        let namespace = object.namespace();
+        let name = object.name();
         let mut state = self.0.write();
         match object.kind() {
             "ClusterRole" => {
@@ -173,7 +174,8 @@ impl Authorizer for Policy {
 
 impl State {
     fn put(&mut self, object: &Value) {
-        let (namespace, name) = (object.namespace(), object.name());
+        let namespace = object.namespace();
+        let name = object.name();
         match object.kind() {
             "ClusterRole" => {
                 let own = Rule::list(object);
@@ -197,13 +199,15 @@ impl State {
     fn bind(&mut self, namespace: &str, binding: &Value) {
         let name = binding.name();
         self.unbind(namespace, name);
-        let (kind, role) = (binding.str_at("roleRef/kind"), binding.str_at("roleRef/name"));
+        let kind = binding.str_at("roleRef/kind");
+        let role = binding.str_at("roleRef/name");
         let described = if namespace.is_empty() {
             format!("ClusterRoleBinding {name:?} of {kind} {role:?}")
         } else {
             format!("RoleBinding {:?} of {kind} {role:?}", format!("{name}/{namespace}"))
         };
-        let (binding_name, role) = (Arc::<str>::from(name), Arc::<str>::from(role));
+        let binding_name = Arc::<str>::from(name);
+        let role = Arc::<str>::from(role);
         let scope = self.scopes.entry(namespace.to_owned()).or_default();
         let mut bound = Vec::new();
         for (subject, text) in subjects(binding, namespace) {

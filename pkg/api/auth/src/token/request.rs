@@ -91,7 +91,8 @@ fn binding_of(
     get: &impl Fn(&GroupResource, &str, &str) -> Option<Value>,
 ) -> ApiResult<Binding> {
     let namespace = account.namespace();
-    let (name, uid) = (reference.str_at("name"), reference.str_at("uid"));
+    let name = reference.str_at("name");
+    let uid = reference.str_at("uid");
     let read = |resource: &str, namespace: &str| {
         let resource = GroupResource::new("", resource);
         get(&resource, namespace, name).ok_or_else(|| ApiError::not_found(&resource, name))

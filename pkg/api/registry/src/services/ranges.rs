@@ -88,8 +88,10 @@ fn address(family: Family, number: u128) -> IpAddr {
 
 /// The first and last usable address, without the network's own and, for IPv4, the broadcast address.
 fn hosts(range: IpNet) -> Option<(u128, u128)> {
-    let (network, last) = (number(range.network()), number(range.broadcast()));
-    let (first, last) = (network.checked_add(1)?, if range.addr().is_ipv4() { last.checked_sub(1)? } else { last });
+    let network = number(range.network());
+    let last = number(range.broadcast());
+    let first = network.checked_add(1)?;
+    let last = if range.addr().is_ipv4() { last.checked_sub(1)? } else { last };
     (first <= last).then_some((first, last))
 }
 

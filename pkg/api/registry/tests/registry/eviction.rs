@@ -14,7 +14,8 @@ async fn a_pod_that_starts_during_its_eviction_is_protected_by_its_budget() {
     let user = UserInfo::new("test", []);
     let call = |group: &str, plural: &str, name: &'static str, admission: &'static dyn AdmissionHook| {
         let found = registry.built_in().newest(group, plural).unwrap();
-        let (resource, version) = (found.resource, found.version);
+        let resource = found.resource;
+        let version = found.version;
         Call {
             resource,
             version,

@@ -34,7 +34,8 @@ async fn owned(spoils: bool) -> (Value, Value, Vec<String>) {
     let storage = storage::Storage::open(storage::Config::new(directory.path().join("db"))).await.unwrap();
     let options = registry::Options { storage, resources: apis::resources(), services: ServiceOptions::default() };
     let registry = Registry::new(options).unwrap();
-    let (user, meddler) = (UserInfo::new("test", []), Meddler { spoils });
+    let user = UserInfo::new("test", []);
+    let meddler = Meddler { spoils };
     let found = registry.built_in().newest("", "configmaps").unwrap();
     let call = Call {
         resource: found.resource,

@@ -314,7 +314,8 @@ async fn round(seed: u64, history_bytes_max: usize) -> usize {
     let mut watchers = Vec::new();
     let mut writers = Vec::new();
     for writer in 0..WRITERS {
-        let (world, mut random) = (world.clone(), StdRng::seed_from_u64(seed ^ (writer << 8)));
+        let world = world.clone();
+        let mut random = StdRng::seed_from_u64(seed ^ (writer << 8));
         writers.push(tokio::spawn(async move {
             let mut done = Vec::new();
             for _ in 0..WRITES {
@@ -324,7 +325,8 @@ async fn round(seed: u64, history_bytes_max: usize) -> usize {
         }));
     }
     for number in 0..WATCHERS {
-        let (world, mut random) = (world.clone(), StdRng::seed_from_u64(seed ^ (number << 16)));
+        let world = world.clone();
+        let mut random = StdRng::seed_from_u64(seed ^ (number << 16));
         watchers.push(tokio::spawn(async move {
             let selector = SELECTORS[(number % 4) as usize];
             let breaks = random.random_range(0..200);
@@ -345,7 +347,8 @@ async fn round(seed: u64, history_bytes_max: usize) -> usize {
         }
     }
     world.end.store(world.registry.revision(), Ordering::Release);
-    let (mut expired, mut events) = (0, 0);
+    let mut expired = 0;
+    let mut events = 0;
     for watcher in watchers {
         let (selector, seen) = watcher.await.unwrap();
         let shown = format!("CORACLE_TEST_SEED={seed} {:?}", (selector.0, selector.1));
@@ -368,7 +371,8 @@ async fn round(seed: u64, history_bytes_max: usize) -> usize {
 async fn watchers_see_every_change_exactly_once() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let time = Duration::from_secs(number("CORACLE_WATCH_SECONDS").unwrap_or(2));
-    let (first, started) = (number("CORACLE_TEST_SEED"), Instant::now());
+    let first = number("CORACLE_TEST_SEED");
+    let started = Instant::now();
     loop {
         let seed = first.unwrap_or_else(rand::random);
         println!("CORACLE_TEST_SEED={seed}");

@@ -109,7 +109,8 @@ impl Client {
     fn structure(&mut self, name: &str) -> (Map<String, Value>, Vec<u8>) {
         let fields = self.types.remove_entry(name);
         let (key, fields) = fields.unwrap_or_else(|| panic!("{name} is not a type, or contains itself"));
-        let (mut object, mut parts) = (Map::new(), Vec::new());
+        let mut object = Map::new();
+        let mut parts = Vec::new();
         self.open.push(name.to_owned());
         for field in &fields {
             if field.name.is_empty() {

@@ -50,7 +50,8 @@ fn string(number: u8, cursor: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> 
 }
 
 fn structure(of: Field, number: u8, cursor: &mut Cursor<'_>, out: &mut Vec<u8>) -> Option<()> {
-    let (type_, mut written) = (of.target()?, None);
+    let type_ = of.target()?;
+    let mut written = None;
     put_nested(out, number, |out| {
         written = cursor.fields(|cursor, name| match type_.field(std::str::from_utf8(name).ok()?) {
             Some(known) => field(known, cursor, out),

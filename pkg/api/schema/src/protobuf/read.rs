@@ -134,7 +134,8 @@ fn inner_list(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
 }
 
 fn entry_of(field: Field, entry: &[u8], depth: Level<'_>) -> Result<(String, Value)> {
-    let (mut key, mut found) = (String::new(), None);
+    let mut key = String::new();
+    let mut found = None;
     for part in Parts(entry) {
         match part? {
             (1, Wire::Bytes(text)) => key = utf8(text)?,
@@ -221,7 +222,8 @@ fn field_one(bytes: &[u8]) -> Result<&[u8]> {
 }
 
 fn instant(bytes: &[u8], format: fn(Timestamp) -> String) -> Result<Value> {
-    let (mut seconds, mut nanos) = (None, 0_i64);
+    let mut seconds = None;
+    let mut nanos = 0_i64;
     for part in Parts(bytes) {
         match part? {
             (1, Wire::Varint(number)) => seconds = Some(number.cast_signed()),
@@ -239,7 +241,9 @@ fn instant(bytes: &[u8], format: fn(Timestamp) -> String) -> Result<Value> {
 }
 
 fn int_or_string(bytes: &[u8]) -> Result<Value> {
-    let (mut is_text, mut number, mut text) = (false, 0_i64, String::new());
+    let mut is_text = false;
+    let mut number = 0_i64;
+    let mut text = String::new();
     for part in Parts(bytes) {
         match part? {
             (1, Wire::Varint(kind)) => is_text = kind == 1,
@@ -262,7 +266,9 @@ fn embedded(text: &[u8]) -> Result<Value> {
 /// A JSON schema, or the field's alternative to one.
 fn alternative(field: Field, bytes: &[u8], depth: Level<'_>) -> Result<Value> {
     let Some(type_) = field.schema_alternative() else { return Ok(Value::Null) };
-    let (mut schema, mut rest, mut allowed) = (None, Vec::new(), false);
+    let mut schema = None;
+    let mut rest = Vec::new();
+    let mut allowed = false;
     let schema_at = if field.base() == Base::SchemaOrBool { 2 } else { 1 };
     for part in Parts(bytes) {
         match (part?, field.base()) {

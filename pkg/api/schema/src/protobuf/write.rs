@@ -119,7 +119,8 @@ pub(super) fn instant(text: &str, out: &mut Vec<u8>) {
     let Some(at) = time::parse(text) else { return };
     // Before 1970 the fraction is negative, but never on the wire.
     let nanos = at.as_nanosecond();
-    let (seconds, fraction) = (nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
+    let seconds = nanos.div_euclid(1_000_000_000);
+    let fraction = nanos.rem_euclid(1_000_000_000);
     put_number(out, 1, i64::try_from(seconds).unwrap_or_default().cast_unsigned());
     put_number(out, 2, u64::try_from(fraction).unwrap_or_default());
 }

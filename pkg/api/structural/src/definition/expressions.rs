@@ -37,7 +37,8 @@ impl Rules {
             return;
         }
         let mut environment = schema();
-        let (mut of, mut least) = (Type::Dyn, 1);
+        let mut of = Type::Dyn;
+        let mut least = 1;
         let (table, id) = Table::of_place(owner, SchemaPosition { is_root: is_resource, is_open: false });
         if let Some(declared) = declare(&mut environment, "selfType", &table, id) {
             environment.set_shape(declared.shape);
@@ -57,7 +58,8 @@ impl Rules {
 
     /// Compiles a rule and its message.
     fn compile(&mut self, at: &Path, environment: &Environment, rule: &Value, count: u64) {
-        let (expression, message) = (rule.text("rule"), rule.text("messageExpression"));
+        let expression = rule.text("rule");
+        let message = rule.text("messageExpression");
         if expression.trim().is_empty() {
             return;
         }

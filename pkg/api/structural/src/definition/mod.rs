@@ -133,7 +133,8 @@ fn resource(errors: &mut ErrorList, at: &Path, schema: &Value, level: Level) {
     let embedded = schema.flag(EMBEDDED);
     let properties = schema.field("properties");
     if level == Level::Root || embedded {
-        let (kind, path) = (schema.text("type"), at.child("type"));
+        let kind = schema.text("type");
+        let path = at.child("type");
         let why = if level == Level::Root {
             "must be object at the root"
         } else {
@@ -265,7 +266,8 @@ fn names_known_fields(errors: &mut ErrorList, (outer_at, outer): (&Path, &Value)
     complete(errors, (outer_at, outer), (at, nested));
     let because = |path: Path| format!("because it is defined in {path}");
     for (name, property) in nested.entries("properties") {
-        let (path, known) = (outer_at.child("properties").key(name), outer.field("properties").field(name));
+        let path = outer_at.child("properties").key(name);
+        let known = outer.field("properties").field(name);
         let nested_path = at.child("properties").key(name);
         if known.is_null() {
             errors.push(Error::required(&path, because(nested_path)));
@@ -274,7 +276,8 @@ fn names_known_fields(errors: &mut ErrorList, (outer_at, outer): (&Path, &Value)
         }
     }
     if nested.field("items").is_object() {
-        let (path, nested_path) = (outer_at.child("items"), at.child("items"));
+        let path = outer_at.child("items");
+        let nested_path = at.child("items");
         if outer.has("items") {
             names_known_fields(errors, (&path, outer.field("items")), (&nested_path, nested.field("items")));
         } else {

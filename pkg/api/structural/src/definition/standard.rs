@@ -202,7 +202,8 @@ fn list_type(errors: &mut ErrorList, at: &Path, schema: &Value) {
 /// Checks a list whose items are identified by some of their fields.
 fn map_list(errors: &mut ErrorList, at: &Path, schema: &Value) {
     let keys: Vec<&str> = schema.texts(MAP_KEYS).collect();
-    let (items_at, items) = (at.child("items"), schema.field("items"));
+    let items_at = at.child("items");
+    let items = schema.field("items");
     if keys.is_empty() {
         let why = "must not be empty if x-kubernetes-list-type is map";
         errors.push(Error::required(&at.child(MAP_KEYS), why));
@@ -241,7 +242,9 @@ fn map_list(errors: &mut ErrorList, at: &Path, schema: &Value) {
 
 /// Items of sets and maps, and the keys of maps, must not be nullable.
 fn no_null_items(errors: &mut ErrorList, at: &Path, schema: &Value) {
-    let (kind, items, at) = (schema.text(LIST_TYPE), schema.field("items"), at.child("items"));
+    let kind = schema.text(LIST_TYPE);
+    let items = schema.field("items");
+    let at = at.child("items");
     if !matches!(kind, "set" | "map") || items.is_null() {
         return;
     }
@@ -267,8 +270,10 @@ fn no_null_items(errors: &mut ErrorList, at: &Path, schema: &Value) {
 fn validation_rule(errors: &mut ErrorList, at: &Path, schema: &Value, rule: &Value) {
     const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
     let has_newlines = |text: &str| text.contains(['\n', '\r']);
-    let (expression, message) = (rule.text("rule").trim(), rule.text("message"));
-    let (message_at, path_at) = (at.child("message"), at.child("fieldPath"));
+    let expression = rule.text("rule").trim();
+    let message = rule.text("message");
+    let message_at = at.child("message");
+    let path_at = at.child("fieldPath");
     if expression.is_empty() {
         errors.push(Error::required(&at.child("rule"), "rule is not specified"));
     } else if !message.is_empty() && message.trim().is_empty() {

@@ -82,7 +82,8 @@ impl<'a> Kind<'a> {
 
     /// The schemas of an object and of a list of them.
     fn schemas(&self, shared: &Shared, form: Form) -> [(String, Value); 2] {
-        let (kind, list_kind) = (self.name("kind"), self.name("listKind"));
+        let kind = self.name("kind");
+        let list_kind = self.name("listKind");
         let gvk = |kind: &str| json!([{ "group": self.group, "version": self.version, "kind": kind }]);
         let schema = self.own.field("schema").field("openAPIV3Schema");
         let mut object = schemas::of_object(schema, shared, form);
@@ -106,7 +107,8 @@ impl<'a> Kind<'a> {
 /// The v3 document of a group version with all custom kinds served in it. `specs` has the `spec` of each definition in
 /// the group.
 pub fn v3(shared: &Shared, specs: &[&Value], version: &str) -> Value {
-    let (mut paths, mut schemas) = (Map::new(), Map::new());
+    let mut paths = Map::new();
+    let mut schemas = Map::new();
     for kind in specs.iter().filter_map(|spec| Kind::new(spec, version)) {
         paths.extend(kind.paths(shared));
         schemas.extend(kind.schemas(shared, Form::V3));
@@ -149,7 +151,8 @@ fn references(value: &Value, found: &mut Vec<String>) {
 
 /// The `definitions` and `paths` of custom kinds in the common v2 document.
 pub fn v2(shared: &Shared, specs: &[&Value]) -> Value {
-    let (mut paths, mut definitions) = (Map::new(), Map::new());
+    let mut paths = Map::new();
+    let mut definitions = Map::new();
     for spec in specs {
         let versions = spec.list("versions").iter().map(|version| version.text("name"));
         for kind in versions.filter_map(|version| Kind::new(spec, version)) {

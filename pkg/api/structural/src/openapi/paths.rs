@@ -77,7 +77,8 @@ const OF_PART: &[Verb] = &[
 
 /// Joins the parts of a name in camel case: `certManagerIo`.
 fn camel(text: &str, capital: bool) -> String {
-    let (mut joined, mut capital) = (String::with_capacity(text.len()), capital);
+    let mut joined = String::with_capacity(text.len());
+    let mut capital = capital;
     for sign in text.chars() {
         if !sign.is_ascii_alphanumeric() && sign != '_' {
             capital = true;
@@ -97,7 +98,8 @@ fn content(media: &[&str], definition: &str) -> Value {
 impl Kind<'_> {
     /// All paths of the kind, in v3 form.
     pub fn paths(&self, shared: &Shared) -> Map<String, Value> {
-        let (root, plural) = (format!("/apis/{}/{}", self.group, self.version), self.name("plural"));
+        let root = format!("/apis/{}/{}", self.group, self.version);
+        let plural = self.name("plural");
         let is_namespaced = self.spec.text("scope") == "Namespaced";
         let collection = if is_namespaced {
             format!("{root}/namespaces/{{namespace}}/{plural}")
@@ -193,7 +195,8 @@ impl Kind<'_> {
         };
         let group_version = camel(self.group.trim_end_matches(".k8s.io"), true) + &camel(self.version, true);
         let scope = if self.spec.text("scope") == "Namespaced" && suffix.is_none() { "Namespaced" } else { "" };
-        let (kind, suffix) = (self.name("kind"), suffix.unwrap_or_default());
+        let kind = self.name("kind");
+        let suffix = suffix.unwrap_or_default();
         format!("{word}{group_version}{more}{scope}{kind}{}{suffix}", camel(part, true))
     }
 

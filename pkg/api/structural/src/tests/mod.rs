@@ -20,7 +20,8 @@ const TABLES: [(&str, &str); 4] = [
 
 #[test]
 fn cases_of_the_tables() {
-    let (mut count, mut failures) = (0, Vec::new());
+    let mut count = 0;
+    let mut failures = Vec::new();
     for (table, text) in TABLES {
         for document in decode_yaml_documents(text).unwrap_or_else(|e| panic!("{table}: {e}")) {
             let schemas = schemas(document.field("schema"), document.field("subresources"));

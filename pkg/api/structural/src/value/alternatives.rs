@@ -76,7 +76,8 @@ fn check_one(outcome: &mut Outcome, place: &ValuePath<'_>, found: impl Iterator<
 }
 
 fn check_all(outcome: &mut Outcome, place: &ValuePath<'_>, found: Vec<Outcome>) {
-    let (count, fitting) = (found.len(), found.iter().filter(|found| found.fits()).count());
+    let count = found.len();
+    let fitting = found.iter().filter(|found| found.fits()).count();
     found.into_iter().for_each(|found| outcome.merge(found));
     if fitting < count {
         let more = if fitting == 0 { ". None validated" } else { "" };

@@ -83,7 +83,8 @@ impl Table {
     }
 
     fn check(&self, id: Id, place: &ValuePath<'_>, value: &Value, old: Old<'_>) -> Outcome {
-        let (node, mut outcome) = (self.node(id), Outcome::default());
+        let node = self.node(id);
+        let mut outcome = Outcome::default();
         self.check_type(&mut outcome, node, place, value);
         if !value.is_null() {
             self.check_alternatives(&mut outcome, node, place, value);

@@ -153,7 +153,8 @@ fn whole_fault(limit: &Limit, number: i64) -> Option<String> {
 fn fraction_fault(limit: &Limit, number: f64) -> Option<String> {
     match limit {
         Limit::MultipleOf(of) => {
-            let (of, inverse) = (of.get(), 1.0 / of.get());
+            let of = of.get();
+            let inverse = 1.0 / of;
             let times = if of < 1.0 { inverse * number } else { number / of };
             (!is_whole(times)).then(|| format!("should be a multiple of {}", go_float(of)))
         }

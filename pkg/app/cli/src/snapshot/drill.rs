@@ -48,9 +48,11 @@ pub async fn run(options: DrillOptions, folder: &Path) -> anyhow::Result<()> {
 }
 
 async fn drill(options: &DrillOptions, folder: &Path, report: &mut Report) -> anyhow::Result<()> {
-    let (mut wanted, mut findings) = (options.source.clone(), Findings::default());
+    let mut wanted = options.source.clone();
+    let mut findings = Findings::default();
     let folder = (!wanted.bucket.etcd_s3).then_some(folder);
-    let (mut found, mut outcome) = (source::read(&wanted, folder, &mut findings).await, Ok(()));
+    let mut found = source::read(&wanted, folder, &mut findings).await;
+    let mut outcome = Ok(());
     // The restore would fail, but the administrator also needs to know how much is left.
     if let Some(&offsite::Error::Incomplete { last, .. }) = found.as_ref().err().and_then(|error| error.downcast_ref())
     {
@@ -68,7 +70,8 @@ async fn drill(options: &DrillOptions, folder: &Path, report: &mut Report) -> an
 
 async fn restore_and_check(found: Source, options: &DrillOptions, report: &mut Report) -> anyhow::Result<()> {
     let Source { path, archive, replaces } = found;
-    let (header, now) = (archive.header.clone(), SystemClock.wall().as_secs());
+    let header = archive.header.clone();
+    let now = SystemClock.wall().as_secs();
     let keys = pki::KeySet::secret_keys_in(&archive.files, options.secrets_encryption_key_file.as_deref())?;
     // The scratch folder has the cluster's keys, so a signal waits until it is removed.
     let mut signal = pin!(service::wait_for_signal());

@@ -46,7 +46,8 @@ fn print_table(lines: &Lines) {
     };
     print(["ID", "STATE", "RESTORED FROM", "SINCE", "LAST WRITE"], "NODES");
     for line in lines.all() {
-        let (row, nodes) = (row(lines, line), Vec::from_iter(line.nodes.iter().map(String::as_str)));
+        let row = row(lines, line);
+        let nodes = Vec::from_iter(line.nodes.iter().map(String::as_str));
         let cells =
             ["id", "state", "restoredFrom", "since", "lastWrite"].map(|field| row[field].as_str().unwrap_or("-"));
         print(cells, &nodes.join(","));

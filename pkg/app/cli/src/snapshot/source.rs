@@ -73,7 +73,8 @@ pub async fn read(source: &SourceOptions, folder: Option<&Path>, findings: &mut 
 }
 
 async fn read_moment(source: &SourceOptions, findings: &mut Findings) -> anyhow::Result<Source> {
-    let (bucket, bar) = (require_bucket(&source.bucket)?, ProgressBar::new(0));
+    let bucket = require_bucket(&source.bucket)?;
+    let bar = ProgressBar::new(0);
     let progress = |done: usize, all: usize| {
         bar.set_length(all as u64);
         bar.set_position(done as u64);

@@ -148,7 +148,8 @@ impl Schedule {
             Weekday::Sunday => 0,
             other => other.to_monday_one_offset(),
         };
-        let (day, weekday) = (has(self.days, date.day()), has(self.weekdays, weekday));
+        let day = has(self.days, date.day());
+        let weekday = has(self.weekdays, weekday);
         if (self.days | self.weekdays) & ANY != 0 { day && weekday } else { day || weekday }
     }
 }

@@ -42,7 +42,8 @@ pub fn apply(updater: Updater<'_>, live: Option<&Value>, applied: Applied<'_>) -
         own_all(updater, live, writer, &mut managers);
     }
     updater.types().check(shape, config).map_err(|why| {
-        let (namespace, name) = (config.namespace(), config.name());
+        let namespace = config.namespace();
+        let name = config.name();
         failed(&format!("failed to create typed patch object ({namespace}/{name}; {})", shown(kind)), &why)
     })?;
     let (mut object, managers) = merge(updater, shape, live, applied, managers)?;

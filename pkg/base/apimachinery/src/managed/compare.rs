@@ -65,7 +65,8 @@ impl Types<'_> {
         if old == new {
             return Change::default();
         }
-        let (old_node, new_node) = (old.map(|v| node(shape, v)), new.map(|v| node(shape, v)));
+        let old_node = old.map(|v| node(shape, v));
+        let new_node = new.map(|v| node(shape, v));
         let mut change = match (old_node, new_node) {
             // Both sides are empty: missing, null and empty values differ only as leaves.
             _ if old.is_none_or(is_void) && new.is_none_or(is_void) && !self.fills(shape, old, new) => {
@@ -98,7 +99,8 @@ impl Types<'_> {
 
     fn fields(self, shape: Shape<'_>, old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>) -> Change {
         let mut change = Change::default();
-        let (mut olds, mut news) = (old.into_iter().flatten().peekable(), new.into_iter().flatten().peekable());
+        let mut olds = old.into_iter().flatten().peekable();
+        let mut news = new.into_iter().flatten().peekable();
         let mut present = self.always_present(shape).iter().peekable();
         loop {
             // The smallest next name on either side.
@@ -110,7 +112,8 @@ impl Types<'_> {
                 _ => None,
             };
             let at = |entry: Option<&(&String, _)>| entry.is_some_and(|(key, _)| key.as_str() == name);
-            let (has_old, has_new) = (at(olds.peek()), at(news.peek()));
+            let has_old = at(olds.peek());
+            let has_new = at(news.peek());
             let left = if has_old { olds.next().map(|(_, v)| v) } else { old.and(default) };
             let right = if has_new { news.next().map(|(_, v)| v) } else { new.and(default) };
             let inner = if has_old || has_new {
@@ -126,10 +129,12 @@ impl Types<'_> {
     }
 
     fn items(self, shape: Shape<'_>, old: &[Value], new: &[Value]) -> Change {
-        let (old, new) = (self.sorted(shape, old), self.sorted(shape, new));
+        let old = self.sorted(shape, old);
+        let new = self.sorted(shape, new);
         let inner = self.item(shape);
         let mut change = Change::default();
-        let (mut old, mut new) = (old.as_slice(), new.as_slice());
+        let mut old = old.as_slice();
+        let mut new = new.as_slice();
         while let Some(element) = old.first().into_iter().chain(new.first()).map(|(element, _)| element).min() {
             let (left, old_rest) = split(old, element);
             let (right, new_rest) = split(new, element);
@@ -141,7 +146,8 @@ impl Types<'_> {
 
     /// Compares the items with one key. Several items with the same key are compared as a unit.
     fn twins(self, shape: Shape<'_>, old: &[Keyed<'_>], new: &[Keyed<'_>]) -> Change {
-        let (one_old, one_new) = (single(old), single(new));
+        let one_old = single(old);
+        let one_new = single(new);
         match (old.len(), new.len()) {
             (0 | 1, 0 | 1) => self.change(shape, one_old, one_new),
             (2.., 2..) => {

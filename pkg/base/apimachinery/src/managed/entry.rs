@@ -142,7 +142,8 @@ pub struct Managers(pub Vec<Entry>);
 impl Managers {
     /// Reads `metadata.managedFields`. If a manager has two entries, the later one counts.
     pub fn decode(list: Option<&Value>) -> Result<Self, EntryError> {
-        let (mut managers, mut places) = (Self::default(), std::collections::BTreeMap::new());
+        let mut managers = Self::default();
+        let mut places = std::collections::BTreeMap::new();
         for (i, value) in list.and_then(Value::as_array).into_iter().flatten().enumerate() {
             let entry = Entry::decode(i, value)?;
             let text = |name| value.get(name).and_then(Value::as_str).unwrap_or_default();

@@ -37,7 +37,8 @@ fn set_last(updater: Updater<'_>, live: &Value, api_version: &str) -> Option<Fie
     if last.api_version() != api_version {
         return None;
     }
-    let (types, shape) = (updater.types(), updater.shape(api_version)?);
+    let types = updater.types();
+    let shape = updater.shape(api_version)?;
     types.check(shape, &last).ok()?;
     let comparison = types.compare(shape, &last, live);
     let set = types.collect(shape, &last);

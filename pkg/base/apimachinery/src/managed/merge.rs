@@ -35,11 +35,13 @@ impl Types<'_> {
             let elements = items.iter().enumerate().map(|(i, item)| Some((self.element(shape, item).ok()?, i)));
             elements.flatten().collect()
         };
-        let (left, right) = (Index::new(keyed(old)), Index::new(keyed(new)));
+        let left = Index::new(keyed(old));
+        let right = Index::new(keyed(new));
         let mut out = Vec::with_capacity(old.len().max(new.len()));
         let mut shared = right.order.iter().filter(|(element, _)| left.find(element).is_some()).peekable();
         let mut done = vec![false; new.len()];
-        let (mut l, mut r) = (0, 0);
+        let mut l = 0;
+        let mut r = 0;
         while l < left.order.len() || r < right.order.len() {
             if let (Some((a, _)), Some((b, _))) = (left.order.get(l), right.order.get(r))
                 && a != b

@@ -280,7 +280,8 @@ mod tests {
         // The library cannot undo a move to the root, and such a patch must not count as successful.
         let to_root = vec![json!({"op": "move", "from": "/a", "path": ""}), json!({"op": "remove", "path": "/none"})];
         for patch in [Value::from(doubled), Value::from(nested), Value::from(to_root)] {
-            let (before, text) = (json!({"a": {"text": "0123456789"}}), patch.to_string());
+            let before = json!({"a": {"text": "0123456789"}});
+            let text = patch.to_string();
             let mut object = before.clone();
             assert_eq!(json_patch(&mut object, text.as_bytes()).unwrap_err().code(), 422);
             assert_eq!(object, before);

@@ -156,7 +156,8 @@ impl Merger<'_> {
         if original.is_empty() && patch.is_empty() {
             return Ok(original);
         }
-        let (order, server_order) = (patch.clone(), original.clone());
+        let order = patch.clone();
+        let server_order = original.clone();
         let merged = if of_objects(&original, &patch)? {
             if field.merge_key.is_empty() {
                 return Err(failed("cannot merge lists without merge key for type struct"));
@@ -176,7 +177,9 @@ impl Merger<'_> {
         patch: Vec<Value>,
         field: &MergeField<'_>,
     ) -> ApiResult<Vec<Value>> {
-        let (key, mut replace, mut plain) = (field.merge_key, false, Vec::with_capacity(patch.len()));
+        let key = field.merge_key;
+        let mut replace = false;
+        let mut plain = Vec::with_capacity(patch.len());
         let mut deleted = HashSet::new();
         for item in patch {
             match item.get(DIRECTIVE).map(|d| d.as_str().unwrap_or_default().to_owned()).as_deref() {

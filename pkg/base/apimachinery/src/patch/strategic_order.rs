@@ -49,11 +49,13 @@ pub(super) fn normalize_order(
     server_order: &[Value],
     merge_key: &str,
 ) -> Vec<Value> {
-    let (order, server_order) = (Positions::of(order, merge_key), Positions::of(server_order, merge_key));
+    let order = Positions::of(order, merge_key);
+    let server_order = Positions::of(server_order, merge_key);
     patched.sort_by_cached_key(|item| order.get(item).unwrap_or(usize::MAX));
     server_only.sort_by_cached_key(|item| server_order.get(item).unwrap_or(usize::MAX));
     let mut merged = Vec::with_capacity(patched.len() + server_only.len());
-    let (mut ours, mut theirs) = (server_only.into_iter().peekable(), patched.into_iter().peekable());
+    let mut ours = server_only.into_iter().peekable();
+    let mut theirs = patched.into_iter().peekable();
     while let (Some(left), Some(right)) = (ours.peek(), theirs.peek()) {
         let left = server_order.get(left);
         let right = server_order.get(right);
@@ -78,7 +80,8 @@ pub(super) fn check_order(list: &[Value], order: &[Value], merge_key: &str) -> A
         match position(&order[next..], item, merge_key) {
             Some(found) => next += found + 1,
             None => {
-                let (order, list) = (go_text(&Value::Array(order.to_vec())), go_text(&Value::Array(list.to_vec())));
+                let order = go_text(&Value::Array(order.to_vec()));
+                let list = go_text(&Value::Array(list.to_vec()));
                 return Err(failed(format!(
                     "The order in patch list:\n{list}\n doesn't match $setElementOrder list:\n{order}\n"
                 )));

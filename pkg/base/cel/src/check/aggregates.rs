@@ -20,7 +20,8 @@ pub fn check(expr: &Expr, notes: &mut Notes, issues: &mut Issues) {
             }
         }
         Kind::Map(entries) => {
-            let (mut key, mut value) = (None, None);
+            let mut key = None;
+            let mut value = None;
             for entry in entries {
                 is_like(&mut key, &entry.key, false, notes, issues);
                 is_like(&mut value, &entry.value, entry.optional, notes, issues);

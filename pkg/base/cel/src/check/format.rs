@@ -23,7 +23,8 @@ pub fn check(expr: &Expr, notes: &mut Notes, issues: &mut Issues) {
 type Fault = (Option<usize>, String);
 
 fn fits(text: &str, values: &[Element], notes: &mut Notes) -> Result<(), Fault> {
-    let (mut rest, mut used) = (text, 0);
+    let mut rest = text;
+    let mut used = 0;
     while let Some(start) = rest.find('%') {
         rest = &rest[start + 1..];
         if let Some(after) = rest.strip_prefix('%') {

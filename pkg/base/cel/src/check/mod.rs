@@ -209,7 +209,8 @@ impl<'a> Checker<'a> {
     }
 
     fn map(&mut self, entries: &'a [Entry]) -> Type {
-        let (mut keys, mut values) = (None, None);
+        let mut keys = None;
+        let mut values = None;
         for Entry { optional, key, value } in entries {
             let found = self.check(key);
             keys = Some(self.join(key.at, keys, found));

@@ -84,7 +84,9 @@ impl<'a> Estimator<'a> {
             // A field of an optional value.
             return self.at(expr, call.operands().plus(Range::ONE), ValueOrigin::Nowhere);
         }
-        let (mut cost, mut size, mut place) = (Range::EMPTY, None, ValueOrigin::Nowhere);
+        let mut cost = Range::EMPTY;
+        let mut size = None;
+        let mut place = ValueOrigin::Nowhere;
         for overload in overloads {
             let found = call.with_operands(overload);
             cost = cost.union(found.cost);
@@ -121,7 +123,8 @@ impl Call<'_> {
     fn with_operands(&self, overload: &Overload) -> Estimate {
         match (overload.function, &self.args[..]) {
             (operator::AND | operator::OR, [left, right]) => {
-                let (left, right) = (left.known.cost, right.known.cost);
+                let left = left.known.cost;
+                let right = right.known.cost;
                 Estimate::new(Range::new(left.min, left.plus(right).max))
             }
             (operator::CONDITIONAL, [condition, first, second]) => {

@@ -20,7 +20,8 @@ const FORMAT_NAME_MAX: u64 = 64;
 const ATTRIBUTE_VALUES_MAX: u64 = 48;
 
 pub fn estimate(call: &Call<'_>, overload: &Overload) -> Option<Estimate> {
-    let (target, args) = (call.target.as_ref(), &call.args[..]);
+    let target = call.target.as_ref();
+    let args = &call.args[..];
     let scan = |operand: &Operand<'_>| operand.size().scaled(PER_BYTE);
     let found = match overload.function {
         "check" => Estimate::new(CHECK),

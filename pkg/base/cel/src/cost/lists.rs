@@ -6,7 +6,8 @@ use crate::functions::Overload;
 use crate::types::Type;
 
 pub fn estimate(call: &Call<'_>, overload: &Overload) -> Option<Estimate> {
-    let (target, args) = (call.target.as_ref(), &call.args[..]);
+    let target = call.target.as_ref();
+    let args = &call.args[..];
     let sets = |factor| match args {
         [first, second] => Some(Estimate::new(first.size().times(second.size()).scaled(factor).plus(Range::ONE))),
         _ => None,

@@ -139,7 +139,8 @@ impl<'a> Estimator<'a> {
     }
 
     fn list(&mut self, elements: &'a [Element]) -> Known<'a> {
-        let (mut cost, mut value) = (LIST, Range::EMPTY);
+        let mut cost = LIST;
+        let mut value = Range::EMPTY;
         for element in elements {
             let known = self.visit(&element.value);
             cost = cost.plus(known.cost);
@@ -153,9 +154,12 @@ impl<'a> Estimator<'a> {
     }
 
     fn map(&mut self, entries: &'a [Entry]) -> Known<'a> {
-        let (mut cost, mut key, mut value) = (MAP, Range::EMPTY, Range::EMPTY);
+        let mut cost = MAP;
+        let mut key = Range::EMPTY;
+        let mut value = Range::EMPTY;
         for entry in entries {
-            let (known_key, known_value) = (self.visit(&entry.key), self.visit(&entry.value));
+            let known_key = self.visit(&entry.key);
+            let known_value = self.visit(&entry.value);
             cost = cost.plus(known_key.cost).plus(known_value.cost);
             (key, value) = (key.union(known_key.size()), value.union(known_value.size()));
         }

@@ -19,7 +19,9 @@ const PRECISION_MAX: usize = 1_000;
 
 fn format<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     let [Value::String(text), Value::List(list)] = args else { return Err(Failure::Misfit) };
-    let (mut out, mut rest, mut index) = (Writer { text: String::new(), meter }, &**text, 0);
+    let mut out = Writer { text: String::new(), meter };
+    let mut rest = &**text;
+    let mut index = 0;
     while let Some(start) = rest.find('%') {
         out.push(&rest[..start])?;
         rest = &rest[start + 1..];

@@ -192,7 +192,8 @@ fn end<'a>(args: &[Value<'a>], last: bool) -> Outcome<'a> {
 
 /// Sorts the first argument by the items at the same indexes of the argument `by`.
 fn sort<'a>(meter: &mut Meter, args: &[Value<'a>], by: usize) -> Outcome<'a> {
-    let (items, keys) = (list(args)?.items(meter)?, list(args.get(by..).unwrap_or_default())?.items(meter)?);
+    let items = list(args)?.items(meter)?;
+    let keys = list(args.get(by..).unwrap_or_default())?.items(meter)?;
     if items.len() != keys.len() {
         let text = format!(
             "@sortByAssociatedKeys() expected a list of the same size as the associated keys list, but \

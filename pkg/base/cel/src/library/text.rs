@@ -147,7 +147,8 @@ fn split<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     let [Value::String(text), Value::String(separator), rest @ ..] = args else { return Err(Failure::Misfit) };
     let most = count(rest.first())?;
     let mut parts = Vec::new();
-    let (mut start, mut next) = (0, 0);
+    let mut start = 0;
+    let mut next = 0;
     while parts.len() + 1 < most {
         let found = if separator.is_empty() {
             // Splits between all characters.

@@ -146,7 +146,8 @@ impl<'a> Parser<'a> {
 
     fn chain(&mut self, sign: T, name: &str, term: fn(&mut Self) -> Node) -> Node {
         let follow = Follow::maybe(Set::of(&[sign]));
-        let (mut terms, mut places) = (vec![self.within(follow, term)], Vec::new());
+        let mut terms = vec![self.within(follow, term)];
+        let mut places = Vec::new();
         while self.kind(1) == sign {
             places.push(self.take().start);
             terms.push(self.within(follow, term));
@@ -246,7 +247,8 @@ impl<'a> Parser<'a> {
 
     fn member_call(&mut self, target: Node) -> Parsed {
         self.take();
-        let (name, open) = (self.take(), self.take());
+        let name = self.take();
+        let open = self.take();
         let args = self.arguments()?;
         self.expect(Site::MemberCallEnd, T::RParen, Follow::maybe(TRAILERS))?;
         let name = self.text_of(name).to_owned();

@@ -169,7 +169,8 @@ fn named<'a>(group: &'a str, name: &'a str) -> Result<&'a str, Fault<'a>> {
 
 /// Parses flags, `i-s:` or `i)`; returns the rest, and whether a group starts there.
 fn flags<'a>(group: &'a str, inner: &'a str) -> Result<(&'a str, bool), Fault<'a>> {
-    let (mut is_negated, mut has_flag) = (false, false);
+    let mut is_negated = false;
+    let mut has_flag = false;
     for (at, sign) in inner.char_indices() {
         let after = &inner[at + sign.len_utf8()..];
         match sign {

@@ -138,7 +138,9 @@ impl Reader<'_> {
             self.out.push('^');
         }
         // Whether the previous character can start a range, and whether the next one ends a range.
-        let (mut begins, mut ends, mut is_first) = (false, false, true);
+        let mut begins = false;
+        let mut ends = false;
+        let mut is_first = true;
         while let Some(sign) = self.rest.next() {
             let is_sign = match sign {
                 ']' if !is_first => return self.out.push(']'),

@@ -72,12 +72,14 @@ impl<'a, 'v> Machine<'a, 'v> {
                 lookup::has(&operand, key).map(Value::Bool)
             }
             Node::Index { operand, key, price } => {
-                let (operand, key) = (self.take(operand)?, self.take(key)?);
+                let operand = self.take(operand)?;
+                let key = self.take(key)?;
                 self.meter.pay(*price)?;
                 lookup::select(&operand, &key)
             }
             Node::Optional { operand, key } => {
-                let (operand, key) = (self.take(operand)?, self.take(key)?);
+                let operand = self.take(operand)?;
+                let key = self.take(key)?;
                 self.meter.pay(1)?;
                 lookup::find(&operand, &key).map(|found| Value::Optional(found.map(Arc::new)))
             }
@@ -106,7 +108,8 @@ impl<'a, 'v> Machine<'a, 'v> {
 
     /// Evaluates a call. All arguments are evaluated before the first error is returned.
     fn call(&mut self, function: &'static crate::library::Function, args: &'a [Node], has_price: bool) -> Outcome<'a> {
-        let (mut values, mut wrong) = (Vec::with_capacity(args.len()), None);
+        let mut values = Vec::with_capacity(args.len());
+        let mut wrong = None;
         for arg in args {
             match self.take(arg) {
                 Ok(value) => values.push(value),

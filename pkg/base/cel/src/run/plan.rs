@@ -165,7 +165,8 @@ impl<'e> Planner<'e> {
     }
 
     fn comprehension(&mut self, inner: &'e Comprehension) -> Step {
-        let (range, init) = (self.node(&inner.range)?, self.node(&inner.init)?);
+        let range = self.node(&inner.range)?;
+        let init = self.node(&inner.init)?;
         let slot = self.locals.len();
         self.locals.push(&inner.accumulator);
         self.locals.extend(inner.variables.iter().map(String::as_str));
@@ -174,7 +175,8 @@ impl<'e> Planner<'e> {
         self.locals.truncate(slot + 1);
         let result = self.node(&inner.result)?;
         self.locals.truncate(slot);
-        let (two, repeated) = (inner.variables.len() == 2, inner.accumulator == macros::REPEATED);
+        let two = inner.variables.len() == 2;
+        let repeated = inner.accumulator == macros::REPEATED;
         Ok(Node::Loop(Box::new(Loop { two, range, init, condition, step, result, repeated })))
     }
 

@@ -145,7 +145,8 @@ fn disagreement(environment: &Environment, text: &str) -> Option<String> {
     let mut budget = Budget::new(20_000);
     match program.run(&variables, &mut budget) {
         Ok(value) => {
-            let (found, want) = (value.type_name(), program.result_type().runtime_name());
+            let found = value.type_name();
+            let want = program.result_type().runtime_name();
             let is_dyn = program.result_type().is_dyn() || found == "null_type" || text.contains("dyn(");
             (found != want && !is_dyn).then(|| format!("{want} is a {found}"))
         }
@@ -166,7 +167,8 @@ fn environment() -> Environment {
 
 #[test]
 fn every_overload_is_evaluated() {
-    let (environment, mut wrong) = (environment(), String::new());
+    let environment = environment();
+    let mut wrong = String::new();
     for overload in overloads() {
         let mut compiled = false;
         for seed in 0..12 {

@@ -161,7 +161,8 @@ pub fn unescape(name: &str) -> Option<Cow<'_, str>> {
     {
         return Some(Cow::Owned(word.to_owned()));
     }
-    let (mut property, mut rest) = (String::new(), name);
+    let mut property = String::new();
+    let mut rest = name;
     while let Some(start) = rest.find("__") {
         property.push_str(&rest[..start]);
         let inner = &rest[start + 2..];

@@ -88,7 +88,8 @@ impl<'a> List<'a> {
         if *identity == Identity::Position && other.len() == 0 {
             return Ok(self.clone());
         }
-        let (mut items, added) = (self.items(meter)?, other.items(meter)?);
+        let mut items = self.items(meter)?;
+        let added = other.items(meter)?;
         if *identity == Identity::Position {
             items.extend(added);
             return Ok(Self::made(items));

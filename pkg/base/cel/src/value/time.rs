@@ -49,9 +49,11 @@ fn days_of(year: i64, month: i64, day: i64) -> i64 {
 
 impl Civil {
     fn of(seconds: i64) -> Self {
-        let (days, second_of_day) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
+        let days = seconds.div_euclid(DAY);
+        let second_of_day = seconds.rem_euclid(DAY);
         let shifted = days + 719_468;
-        let (era, day_of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
+        let era = shifted.div_euclid(146_097);
+        let day_of_era = shifted.rem_euclid(146_097);
         let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
         let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
         let index = (5 * day_of_year + 2) / 153;
@@ -123,7 +125,8 @@ impl Instant {
                 let error = || Failure::error(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
                 text.parse::<i32>().map(i64::from).map_err(|_| error())
             };
-            let (hours, minutes) = (number(hours)?, number(minutes)?);
+            let hours = number(hours)?;
+            let minutes = number(minutes)?;
             return Ok((hours * 60 + if zone.starts_with('-') { -minutes } else { minutes }) * 60);
         }
         if matches!(zone, "" | "UTC" | "Local") {
@@ -131,7 +134,8 @@ impl Instant {
         }
         let found = time_zone(zone).ok_or_else(|| Failure::error(format!("unknown time zone {zone}")))?;
         // jiff's range lacks the last day of the calendar.
-        let (first, last) = (jiff::Timestamp::MIN.as_second(), jiff::Timestamp::MAX.as_second());
+        let first = jiff::Timestamp::MIN.as_second();
+        let last = jiff::Timestamp::MAX.as_second();
         let at = jiff::Timestamp::from_second(self.seconds.clamp(first, last)).unwrap_or_default();
         Ok(found.to_offset(at).seconds().into())
     }
@@ -144,7 +148,9 @@ pub fn parse_date(text: &str) -> Option<Instant> {
     if (year.len(), month.len(), day.len()) != (4, 2, 2) {
         return None;
     }
-    let (year, month, day) = (digits(year)?, digits(month)?, digits(day)?);
+    let year = digits(year)?;
+    let month = digits(month)?;
+    let day = digits(day)?;
     let at = Instant::of_seconds(days_of(year, month, day) * DAY)?;
     // An invalid date would be converted to another one.
     let found = Civil::of(at.seconds);
@@ -162,7 +168,9 @@ fn parse_clock(text: &str) -> Option<i64> {
     if hour.len() > 2 || minute.len() != 2 || second.len() != 2 {
         return None;
     }
-    let (hour, minute, second) = (digits(hour)?, digits(minute)?, digits(second)?);
+    let hour = digits(hour)?;
+    let minute = digits(minute)?;
+    let second = digits(second)?;
     (hour < 24 && minute < 60 && second < 60).then_some(hour * 3600 + minute * 60 + second)
 }
 
@@ -175,7 +183,8 @@ fn parse_zone(text: &str) -> Option<i32> {
     if hours.len() != 2 || minutes.len() != 2 {
         return None;
     }
-    let (hours, minutes) = (digits(hours)?, digits(minutes)?);
+    let hours = digits(hours)?;
+    let minutes = digits(minutes)?;
     let seconds = i32::try_from(hours * 3600 + minutes * 60).ok()?;
     (hours <= 24 && minutes < 60).then_some(if text.starts_with('-') { -seconds } else { seconds })
 }
@@ -211,7 +220,8 @@ impl fmt::Display for Instant {
         if self.offset == 0 {
             return f.write_str("Z");
         }
-        let (sign, minutes) = (if self.offset < 0 { '-' } else { '+' }, self.offset.unsigned_abs() / 60);
+        let sign = if self.offset < 0 { '-' } else { '+' };
+        let minutes = self.offset.unsigned_abs() / 60;
         write!(f, "{sign}{:02}:{:02}", minutes / 60, minutes % 60)
     }
 }
@@ -237,7 +247,8 @@ pub fn parse_duration(text: &str) -> Option<i64> {
     if unsigned.is_empty() {
         return None;
     }
-    let (mut rest, mut sum) = (unsigned, 0_i128);
+    let mut rest = unsigned;
+    let mut sum = 0_i128;
     while !rest.is_empty() {
         let number = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         let (digits, after) = rest.split_at(number);
@@ -280,8 +291,10 @@ pub fn parse_schema_duration(text: &str) -> Option<i64> {
 
 /// A duration in seconds: `90s`, `1.5s`.
 pub fn seconds_text(nanos: i64) -> String {
-    let (sign, nanos) = (if nanos < 0 { "-" } else { "" }, nanos.unsigned_abs());
-    let (seconds, fraction) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
+    let sign = if nanos < 0 { "-" } else { "" };
+    let nanos = nanos.unsigned_abs();
+    let seconds = nanos / 1_000_000_000;
+    let fraction = nanos % 1_000_000_000;
     match fraction {
         0 => format!("{sign}{seconds}s"),
         _ => format!("{sign}{seconds}.{}s", format!("{fraction:09}").trim_end_matches('0')),

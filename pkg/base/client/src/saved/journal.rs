@@ -69,7 +69,8 @@ fn lines(objects: &Objects) -> String {
 
 /// Reads the objects that exist after the last line.
 pub(super) fn read(path: &Path) -> io::Result<Objects> {
-    let (bytes, mut objects) = (fs::read(path)?, Objects::new());
+    let bytes = fs::read(path)?;
+    let mut objects = Objects::new();
     let lines = bytes.split(|byte| *byte == b'\n').filter_map(|line| std::str::from_utf8(line).ok()?.split_once(' '));
     for (key, object) in lines {
         if object == DELETED {
@@ -102,7 +103,8 @@ mod tests {
     fn the_file_stays_in_proportion_to_its_objects() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
-        let (mut journal, large) = (Journal::new(path.clone()), format!("{:?}", "x".repeat(100_000)));
+        let mut journal = Journal::new(path.clone());
+        let large = format!("{:?}", "x".repeat(100_000));
         journal.replace(&objects(&[("a", Some("[1]"))])).unwrap();
         for _ in 0..20 {
             journal.append(&objects(&[("b", Some(&large))])).unwrap();

@@ -30,11 +30,15 @@ impl Server {
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (status, stop) = (Arc::new(AtomicU16::new(200)), Shutdown::new());
-        let (answer, ending) = (status.clone(), stop.clone());
+        let status = Arc::new(AtomicU16::new(200));
+        let stop = Shutdown::new();
+        let answer = status.clone();
+        let ending = stop.clone();
         stop.spawn(async move {
             while let Some(Ok((stream, _))) = ending.race(listener.accept()).await {
-                let (acceptor, answer, ending) = (acceptor.clone(), answer.clone(), ending.clone());
+                let acceptor = acceptor.clone();
+                let answer = answer.clone();
+                let ending = ending.clone();
                 tokio::spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let service = hyper::service::service_fn(move |_: Request<Incoming>| {
@@ -76,7 +80,8 @@ fn client_of(servers: &Servers, ca: &Authority) -> client::Client {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_leaves_a_dead_server_and_finds_it_again() {
     let ca = Authority::generate("ca").unwrap();
-    let (a, b) = (Server::start("a", &ca).await, Server::start("b", &ca).await);
+    let a = Server::start("a", &ca).await;
+    let b = Server::start("b", &ca).await;
     let servers = Servers::new(&a.address, None);
     servers.learn(vec![a.address.clone(), b.address.clone()]);
     let client = client_of(&servers, &ca);
@@ -98,7 +103,8 @@ async fn the_client_leaves_a_dead_server_and_finds_it_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_only_refuses_is_skipped() {
     let ca = Authority::generate("ca").unwrap();
-    let (a, b) = (Server::start("a", &ca).await, Server::start("b", &ca).await);
+    let a = Server::start("a", &ca).await;
+    let b = Server::start("b", &ca).await;
     let servers = Servers::new(&a.address, None);
     let client = client_of(&servers, &ca);
     assert_eq!(ask(&client).await.unwrap(), "a");

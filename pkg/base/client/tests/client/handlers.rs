@@ -62,7 +62,8 @@ async fn handlers_get_every_change_in_order() {
             event("ADDED", map("a", 10)),
         ]),
     ]);
-    let (one, other) = (Told::new(), Told::new());
+    let one = Told::new();
+    let other = Told::new();
     let _handlers = (informer.handle(one.noting()), informer.handle(other.noting()));
     for told in [one, other] {
         told.expect(&["+a@3", "~a@6", "+b@7", "-a@8", "+a@10"]).await;
@@ -108,9 +109,12 @@ async fn a_handler_may_read_its_store_and_start_another() {
         list(5, &[map("a", 3)]),
         Step::Open(vec![event("ADDED", map("b", 6)), event("ADDED", map("c", 7))]),
     ]);
-    let (seen, started) = (Told::new(), Arc::new(OnceLock::<Handler<ConfigMap>>::new()));
+    let seen = Told::new();
+    let started = Arc::new(OnceLock::<Handler<ConfigMap>>::new());
     let _handler = informer.handle({
-        let (informer, seen, started) = (informer.clone(), seen.clone(), started.clone());
+        let informer = informer.clone();
+        let seen = seen.clone();
+        let started = started.clone();
         move |change| {
             assert!(informer.store().get_key(&change.key).is_some(), "the store is not behind");
             if change.key.name == "b" {
@@ -131,7 +135,8 @@ async fn a_dropped_handler_is_freed_with_its_function() {
     let held = Arc::new(());
     let handler = informer.handle({
         // A handler that holds its own informer does not keep it running.
-        let (held, _informer) = (held.clone(), informer.clone());
+        let held = held.clone();
+        let _informer = informer.clone();
         move |_| drop(held.clone())
     });
     informer.synced().await;
@@ -146,7 +151,8 @@ async fn a_panic_ends_its_handler_and_nothing_else() {
         list(5, &[map("a", 3)]),
         Step::Open(vec![event("ADDED", map("b", 6)), event("ADDED", map("c", 7))]),
     ]);
-    let (failing, told) = (Told::new(), Told::new());
+    let failing = Told::new();
+    let told = Told::new();
     let handler = informer.handle({
         let failing = failing.clone();
         move |change| {

@@ -15,7 +15,8 @@ fn start(folder: &Path, steps: Vec<Step>, shutdown: &Shutdown) -> Informer<Confi
 
 /// Runs an informer for a minute and returns the changes that it saw.
 async fn changes(folder: &Path, steps: Vec<Step>) -> Vec<String> {
-    let (shutdown, (sender, seen)) = (Shutdown::new(), std::sync::mpsc::channel());
+    let shutdown = Shutdown::new();
+    let (sender, seen) = std::sync::mpsc::channel();
     let _handler = start(folder, steps, &shutdown).handle(move |change| sender.send(describe(change)).unwrap());
     tokio::time::sleep(Duration::from_secs(60)).await;
     shutdown.trigger();

@@ -46,8 +46,9 @@ impl ConnectionSlots {
         if taken.len() >= self.limit {
             return None;
         }
-        let (number, activity, evicted) =
-            (self.next.fetch_add(1, Ordering::Relaxed), Activity::new(stall), CancellationToken::new());
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let activity = Activity::new(stall);
+        let evicted = CancellationToken::new();
         taken.insert(number, (activity.clone(), evicted.clone()));
         Some(ConnectionSlot { slots: self.clone(), number, activity, evicted })
     }
@@ -74,7 +75,8 @@ mod tests {
     fn an_idle_connection_gives_way_and_a_busy_one_does_not() {
         let slots = ConnectionSlots::new(2);
         let take = || slots.take(Duration::MAX);
-        let (busy, idle) = (take().unwrap(), take().unwrap());
+        let busy = take().unwrap();
+        let idle = take().unwrap();
         let _request = busy.activity.begin();
         let new = take().unwrap();
         assert_eq!([&busy, &idle].map(|slot| slot.evicted.is_cancelled()), [false, true]);

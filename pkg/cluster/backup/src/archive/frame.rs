@@ -120,7 +120,9 @@ impl<R: Read> Reader<R> {
             return Err(damaged("it is truncated"));
         }
         let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (length, stored_length, expected) = (number(1) as usize, number(5) as usize, number(9));
+        let length = number(1) as usize;
+        let stored_length = number(5) as usize;
+        let expected = number(9);
         if length.max(stored_length) > BYTES_MAX {
             return Err(damaged("a frame has an invalid length"));
         }

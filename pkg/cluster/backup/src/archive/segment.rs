@@ -47,7 +47,9 @@ pub fn write(output: impl Write, steps: &[Step]) -> io::Result<()> {
     frames.raw(MAGIC)?;
     let counted: Vec<_> = steps.iter().map(|step| (step.changes.len(), step)).collect();
     frames.push(Kind::Header, &serde_json::to_vec(&counted)?)?;
-    let (mut buffer, mut value, mut records) = (Vec::new(), Vec::new(), 0);
+    let mut buffer = Vec::new();
+    let mut value = Vec::new();
+    let mut records = 0;
     for change in steps.iter().flat_map(|step| &step.changes) {
         value.clear();
         let key = match change {
@@ -71,7 +73,8 @@ pub fn write(output: impl Write, steps: &[Step]) -> io::Result<()> {
 
 /// Reads a segment. Returns it only if all checksums match.
 pub fn read(input: impl Read) -> Result<Vec<Step>, ArchiveError> {
-    let (mut reader, mut magic) = (Reader::new(input), [0; MAGIC.len()]);
+    let mut reader = Reader::new(input);
+    let mut magic = [0; MAGIC.len()];
     if !reader.raw(&mut magic)? || magic != *MAGIC {
         return Err(ArchiveError::Foreign);
     }

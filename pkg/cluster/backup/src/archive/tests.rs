@@ -11,7 +11,8 @@ pub(crate) fn state(keys: usize, body: usize) -> mvcc::Snapshot {
     let store = Store::new(Limits::default());
     for number in 0..keys {
         let text = format!("{{\"revision\":\"\",\"number\":{number},\"padding\":\"{}\"}}", "x".repeat(body));
-        let (key, attributes) = (Bytes::from(format!("/registry/a/{number:05}")), Bytes::from_static(b"labels"));
+        let key = Bytes::from(format!("/registry/a/{number:05}"));
+        let attributes = Bytes::from_static(b"labels");
         let put = Operation::Put { key, body: text.into(), stamp_at: 13, attributes };
         store.apply(&Transaction { preconditions: Vec::new(), operations: vec![put] }, Instant::now());
     }

@@ -20,7 +20,9 @@ pub fn write(
     frames.raw(&FORMAT.to_le_bytes())?;
     frames.push(Kind::Header, &serde_json::to_vec(&header)?)?;
     frames.push(Kind::Keys, &serde_json::to_vec(files)?)?;
-    let (mut buffer, mut value, mut records) = (Vec::new(), Vec::new(), 0);
+    let mut buffer = Vec::new();
+    let mut value = Vec::new();
+    let mut records = 0;
     for record in state.range(b"", None) {
         value.clear();
         record.encode(&mut value);

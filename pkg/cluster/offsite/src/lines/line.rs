@@ -65,8 +65,8 @@ impl Line {
             traces.iter().filter_map(|one| Some(one.stored?.saturating_sub(one.time))).collect();
         offsets.sort_unstable();
         let stored = || traces.iter().filter_map(|trace| trace.stored);
-        let (span, stored_span) =
-            ((-head.1).saturating_sub(first), stored().max().unwrap_or(0) - stored().min().unwrap_or(0));
+        let span = (-head.1).saturating_sub(first);
+        let stored_span = stored().max().unwrap_or(0) - stored().min().unwrap_or(0);
         Self {
             id: Id(id),
             // Servers that joined under version 0.2.0 name no earlier IDs.

@@ -54,11 +54,13 @@ impl History {
 
     /// A restore of the parent's first revisions, whose server uploads a snapshot two seconds later.
     fn restore(&mut self, id: u64, parent: u64, second: i64) -> &mut Self {
-        let (from, time) = (self.clusters[&parent].clone(), self.clock(id, second).cast_unsigned());
+        let from = self.clusters[&parent].clone();
+        let time = self.clock(id, second).cast_unsigned();
         let earlier = [vec![parent], from.earlier].concat();
         let start = Start { revision: 1, time, replaces: Some(self.lines().replaced_by(&earlier, None)) };
         let header = self.found(id).clusters[&id].clone();
-        let (revision, start) = (backup::revision::after(from.revision, time), (!self.is_old).then_some(start));
+        let revision = backup::revision::after(from.revision, time);
+        let start = (!self.is_old).then_some(start);
         self.clusters.insert(id, Header { revision, earlier, start, ..header });
         self.snapshot(id, second + 2)
     }

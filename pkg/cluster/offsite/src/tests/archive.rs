@@ -5,8 +5,10 @@ use crate::segments::Segment;
 
 #[tokio::test]
 async fn a_stopping_archiver_uploads_the_last_changes() {
-    let (world, stop) = (World::new().await, Shutdown::new());
-    let (archiver, uploader) = (world.archiver(HOUR), world.uploader(Some(HOUR)));
+    let world = World::new().await;
+    let stop = Shutdown::new();
+    let archiver = world.archiver(HOUR);
+    let uploader = world.uploader(Some(HOUR));
     let stopping = async {
         eventually(async || world.is_in_bucket().await).await;
         world.write("last").await;

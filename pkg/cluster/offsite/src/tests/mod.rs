@@ -39,7 +39,8 @@ struct World {
 
 impl World {
     async fn new() -> Self {
-        let (folder, (secret, public)) = (tempfile::tempdir().unwrap(), RecoveryKey::generate());
+        let folder = tempfile::tempdir().unwrap();
+        let (secret, public) = RecoveryKey::generate();
         std::fs::create_dir(folder.path().join("server")).unwrap();
         std::fs::write(folder.path().join("server/token"), "a-token").unwrap();
         let bucket = Bucket::on(Arc::new(InMemory::new()), "b", "a/folder".into(), LIMIT);
@@ -64,9 +65,10 @@ impl World {
 
     /// Another server with the same settings. Unless the restore `sees_bucket`, it is like one from a local file.
     async fn restored(&self, wanted: Wanted, sees_bucket: bool) -> Self {
-        let (folder, Fetched { archive, replaces }) =
-            (tempfile::tempdir().unwrap(), self.fetch(wanted).await.0.unwrap());
-        let (replaces, now) = (sees_bucket.then_some(replaces), Timestamp::now().as_second().cast_unsigned());
+        let folder = tempfile::tempdir().unwrap();
+        let Fetched { archive, replaces } = self.fetch(wanted).await.0.unwrap();
+        let replaces = sees_bucket.then_some(replaces);
+        let now = Timestamp::now().as_second().cast_unsigned();
         backup::drill::restore_and_open((Path::new("log"), archive), replaces, folder.path(), now).unwrap();
         Self::open(folder, Offsite::new(self.bucket().clone(), self.offsite.recipients.clone()), self.key.clone()).await
     }
@@ -125,8 +127,9 @@ impl World {
 
     /// Runs the server's loops until `work` ends.
     async fn serve(&self, log_retention: Option<Duration>, work: impl Future<Output = ()>) {
-        let (archiver, uploader, never) =
-            (self.archiver(Duration::ZERO), self.uploader(log_retention), Shutdown::new());
+        let archiver = self.archiver(Duration::ZERO);
+        let uploader = self.uploader(log_retention);
+        let never = Shutdown::new();
         tokio::select! {
             () = archiver.run(&never), if log_retention.is_some() => panic!("it ended"),
             () = uploader.run() => panic!("it ended"),

@@ -6,7 +6,8 @@ use super::*;
 async fn a_snapshot_comes_back_only_whole_and_with_its_key() {
     let world = World::new().await;
     world.write("a").await;
-    let (saved, bucket) = (world.upload("x").await, world.bucket());
+    let saved = world.upload("x").await;
+    let bucket = world.bucket();
     assert_eq!(bucket.snapshots().await.unwrap(), std::slice::from_ref(&saved));
     let archive = bucket.fetch(&saved.name, &world.key).await.unwrap();
     assert_eq!(archive.state.digest(), world.keeper.storage().state().digest());

@@ -156,7 +156,8 @@ impl<'a, 'b> Moves<'a, 'b> {
 
     fn no_spare(&self, pod: &LostPod<'_>) -> Option<NoSpare> {
         let Some(deployment) = self.snapshot.deployment(pod.active) else { return Some(NoSpare::NoDeployment) };
-        let (unknown, name) = (ObjectMeta::default(), &pod.active.scheduled.metadata.namespace);
+        let unknown = ObjectMeta::default();
+        let name = &pod.active.scheduled.metadata.namespace;
         let namespace = self.snapshot.namespaces.get(name).unwrap_or(&unknown);
         match spare::refusal(deployment, namespace, self.settings.default_toleration_seconds.into()) {
             Some(Refusal::WritableVolume(volume)) if self.is_host_path(pod, &volume) => Some(NoSpare::HostPath(volume)),

@@ -189,7 +189,8 @@ fn a_quota_delays_or_forbids_a_replacement() {
 
 #[test]
 fn an_image_must_reach_every_node_that_may_get_the_pod() {
-    let (imported, pulled) = ("sha256:1", "docker.io/library/web@sha256:1");
+    let imported = "sha256:1";
+    let pulled = "docker.io/library/web@sha256:1";
     for (policy, id, holders, is_shared, expected) in [
         ("IfNotPresent", pulled, &[][..], false, SPARE),
         ("IfNotPresent", imported, &["a"], true, "StaysDown Image"),

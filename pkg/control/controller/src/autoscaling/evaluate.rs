@@ -98,8 +98,9 @@ impl Evaluation<'_> {
     /// let the number grow.
     pub async fn of_all(&self, spec: &HorizontalPodAutoscalerSpec, report: &mut Report) -> Option<(i32, String)> {
         let metrics = spec.metrics.as_deref().unwrap_or_default();
-        let (mut best, mut statuses, mut failures): (Option<(i32, String)>, _, Vec<Failure>) =
-            (None, Vec::new(), Vec::new());
+        let mut best: Option<(i32, String)> = None;
+        let mut statuses = Vec::new();
+        let mut failures: Vec<Failure> = Vec::new();
         for metric in metrics {
             match self.of(metric, tolerance(spec)).await {
                 Ok((replicas, name, status)) => {
@@ -114,7 +115,8 @@ impl Evaluation<'_> {
         report.status.current_metrics = Some(statuses);
         let shrinks = best.as_ref().is_none_or(|(replicas, _)| *replicas < self.target.replicas);
         if let Some((reason, why)) = failures.first().filter(|_| shrinks) {
-            let (failed, all) = (failures.len(), metrics.len());
+            let failed = failures.len();
+            let all = metrics.len();
             report.no_metric(reason, &why.to_string());
             let why = format!("invalid metrics ({failed} invalid out of {all}), first error is: {why}");
             report.events.push((client::EventType::Warning, "FailedComputeMetricsReplicas", why));
@@ -199,7 +201,8 @@ impl Evaluation<'_> {
 
     async fn custom(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.pods.as_ref().ok_or(AutoscalerError::NoSource)?;
-        let (name, selector) = (&source.metric.name, source.metric.selector.as_ref());
+        let name = &source.metric.name;
+        let selector = source.metric.selector.as_ref();
         let client = self.autoscaler.client();
         let samples = metrics::of_pods(client, self.namespace, &self.target.selector, name, selector).await?;
         let target = replicas::Target::Average(source.target.average_value.as_ref().map_or(0, milli));
@@ -232,7 +235,9 @@ impl Evaluation<'_> {
 
     async fn object(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.object.as_ref().ok_or(AutoscalerError::NoSource)?;
-        let (object, name, selector) = (&source.described_object, &source.metric.name, source.metric.selector.as_ref());
+        let object = &source.described_object;
+        let name = &source.metric.name;
+        let selector = source.metric.selector.as_ref();
         let api_version = object.api_version.as_deref().unwrap_or_default();
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
         let known = self.autoscaler.find_kind(group, &object.kind).await?;
@@ -247,7 +252,8 @@ impl Evaluation<'_> {
 
     async fn external(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.external.as_ref().ok_or(AutoscalerError::NoSource)?;
-        let (name, selector) = (&source.metric.name, source.metric.selector.as_ref());
+        let name = &source.metric.name;
+        let selector = source.metric.selector.as_ref();
         let total = metrics::of_elsewhere(self.autoscaler.client(), self.namespace, name, selector).await?;
         let (replicas, current) = self.shared(total, &source.target, tolerance)?;
         let status = ExternalMetricStatus { metric: source.metric.clone(), current };

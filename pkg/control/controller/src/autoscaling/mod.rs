@@ -106,7 +106,8 @@ impl Autoscaler {
             Err(why) => return report.no_scale(&why.to_string()),
         };
         report.has_scale(target.replicas);
-        let (current, range) = (target.replicas, Range { min: spec.min_replicas.unwrap_or(1), max: spec.max_replicas });
+        let current = target.replicas;
+        let range = Range { min: spec.min_replicas.unwrap_or(1), max: spec.max_replicas };
         let (desired, reason) = match () {
             () if current == 0 && range.min != 0 => return report.is_disabled(),
             () if current > range.max => (range.max, "Current number of replicas above Spec.MaxReplicas".to_owned()),

@@ -88,7 +88,8 @@ impl Report {
     }
 
     pub fn settled(&mut self, settled: &Settled) {
-        let ((reason, text), (is_limited, (why, limit))) = (settled.stabilized, settled.limited);
+        let (reason, text) = settled.stabilized;
+        let (is_limited, (why, limit)) = settled.limited;
         self.set(ABLE, true, reason, text.to_owned());
         self.set(LIMITED, is_limited, why, limit.to_owned());
     }

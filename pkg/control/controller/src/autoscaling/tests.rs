@@ -115,7 +115,8 @@ fn changes_keep_to_the_rules() {
 
 #[test]
 fn the_past_makes_changes_slower() {
-    let (begun, range) = (Instant::now(), Range { min: 1, max: 20 });
+    let begun = Instant::now();
+    let range = Range { min: 1, max: 20 };
     let mut history = History::begin(6, begun);
     let mut at = |seconds: u64, desired: i32| {
         let settled = history.settle(None, 6, desired, range, begun + Duration::from_secs(seconds));

@@ -22,7 +22,9 @@ pub(super) fn due(schedule: &Schedule, last: Timestamp, deadline_seconds: Option
         let earliest = now.checked_sub(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MIN);
         from = from.max(earliest);
     }
-    let (mut missed, mut count, mut at) = (None, 0, from);
+    let mut missed = None;
+    let mut count = 0;
+    let mut at = from;
     while let Some(next) = schedule.next(at).filter(|next| *next <= now) {
         missed = Some(next);
         count += 1;

@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn each_failure_waits_twice_as_long() {
-        let (backoffs, start) = (Backoffs::default(), Instant::now());
+        let backoffs = Backoffs::default();
+        let start = Instant::now();
         let left = |node: &str, seconds: u64| {
             backoffs.left(("uid".into(), 1, node.into()), start + Duration::from_secs(seconds)).as_secs()
         };

@@ -125,7 +125,8 @@ impl Controller {
         };
         let hash = history::hash(&revisions.current).to_owned();
         let pod_template = place::daemon_template(&set, &hash);
-        let (nodes, by_node) = (self.nodes.list(), plan::by_node(&pods));
+        let nodes = self.nodes.list();
+        let by_node = plan::by_node(&pods);
         let mut again = None;
         if settled {
             again = self.manage(&key, &set, &pod_template, &nodes, &by_node, &hash, now).await?;
@@ -184,7 +185,8 @@ impl Controller {
 
     /// How long the node's failed pod has to stay.
     fn wait(&self, set: &DaemonSet, node: &str) -> Duration {
-        let (uid, generation) = (set.metadata.uid.clone().unwrap_or_default(), set.metadata.generation.unwrap_or(0));
+        let uid = set.metadata.uid.clone().unwrap_or_default();
+        let generation = set.metadata.generation.unwrap_or(0);
         self.backoffs.left((uid, generation, node.to_owned()), Instant::now())
     }
 

@@ -121,8 +121,10 @@ pub(super) fn roll(set: &DaemonSet, wanted_nodes: &[String], pods: &ByNode, hash
     let surge = of_nodes(rolling.and_then(|r| r.max_surge.as_ref())).unwrap_or(0);
     let unavailable = of_nodes(rolling.and_then(|r| r.max_unavailable.as_ref())).unwrap_or(1);
     let min_ready = set.spec.min_ready_seconds.unwrap_or(0);
-    let (mut gone, mut candidates) = (0_i64, Vec::new());
-    let (mut surging, mut may_surge) = (0_i64, Vec::new());
+    let mut gone = 0_i64;
+    let mut candidates = Vec::new();
+    let mut surging = 0_i64;
+    let mut may_surge = Vec::new();
     for node in wanted_nodes {
         let here = pods.get(node).map(Vec::as_slice).unwrap_or_default();
         let new = here.iter().find(|pod| is_of(pod, hash) && !pod.is_deleting());
@@ -164,7 +166,8 @@ pub(super) fn status(
         conditions: set.status.as_ref().and_then(|status| status.conditions.clone()),
         ..DaemonSetStatus::default()
     };
-    let (mut available, mut updated) = (0, 0);
+    let mut available = 0;
+    let mut updated = 0;
     for node in nodes {
         let here = pods.get(node.metadata.name.as_deref().unwrap_or("")).map(Vec::as_slice).unwrap_or_default();
         let (should, _) = should_run(template, node);

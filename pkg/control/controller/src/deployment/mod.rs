@@ -144,7 +144,8 @@ impl Controller {
         deployment: &Arc<Deployment>,
         selector: &apimachinery::labels::LabelSelector,
     ) -> Result<Vec<ReplicaSet>, Error> {
-        let (namespace, uid) = (deployment.namespace(), deployment.metadata.uid.as_deref().unwrap_or(""));
+        let namespace = deployment.namespace();
+        let uid = deployment.metadata.uid.as_deref().unwrap_or("");
         let deleting = deployment.metadata.deletion_timestamp.is_some();
         let api: Api<ReplicaSet> = Api::namespaced(self.context.client.clone(), namespace);
         let mut owned = Vec::new();

@@ -88,7 +88,8 @@ impl Sync<'_> {
             return self.create_new().await;
         }
         let Some(new) = &self.new else { return Ok(()) };
-        let (current, wanted) = (plan::size(new), strategy::replicas(&self.deployment));
+        let current = plan::size(new);
+        let wanted = strategy::replicas(&self.deployment);
         let size = match current.cmp(&wanted) {
             std::cmp::Ordering::Greater => wanted,
             std::cmp::Ordering::Equal => current,
@@ -139,7 +140,8 @@ impl Sync<'_> {
 
     /// Scales a ReplicaSet, and records on it the size of the deployment that this was for.
     async fn resize(&mut self, i: usize, size: i32) -> Result<(), Error> {
-        let (deployment, api) = (self.deployment.clone(), self.api());
+        let deployment = self.deployment.clone();
+        let api = self.api();
         let Some(set) = self.set_mut(i) else { return Ok(()) };
         let before = plan::size(set);
         let mut wanted = set.clone();

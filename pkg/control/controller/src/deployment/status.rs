@@ -260,7 +260,8 @@ mod tests {
     #[test]
     fn a_rollout_from_creation_to_its_end() {
         let d = deployment();
-        let (old, new) = (set("web-old", 1, 1), set("web-new", 2, 1));
+        let old = set("web-old", 1, 1);
+        let new = set("web-new", 2, 1);
         let sets = [old, new.clone()];
         let first = of_rollout(&d, &DeploymentStatus::default(), &sets, Some(&new), at(0));
         let text = "ReplicaSet \"web-new\" is progressing.".to_owned();
@@ -279,7 +280,8 @@ mod tests {
         assert_eq!(progressing(&late), ("False".into(), TIMED_OUT.into(), text, 601));
         assert_eq!(until_deadline(&d, &late, at(700)), None);
         // The rollout finishes after all.
-        let (old, new) = (set("web-old", 0, 0), set("web-new", 3, 3));
+        let old = set("web-old", 0, 0);
+        let new = set("web-new", 3, 3);
         let done = of_rollout(&d, &late, &[old, new.clone()], Some(&new), at(800));
         let text = "ReplicaSet \"web-new\" has successfully progressed.".to_owned();
         assert_eq!(progressing(&done), ("True".into(), NEW_SET_AVAILABLE.into(), text, 800));

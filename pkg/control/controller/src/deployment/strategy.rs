@@ -22,7 +22,8 @@ pub(super) fn fenceposts(deployment: &Deployment) -> (i32, i32) {
         return (0, 0);
     }
     let rolling = deployment.spec.strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
-    let (total, quarter) = (replicas(deployment), IntOrString::String("25%".into()));
+    let total = replicas(deployment);
+    let quarter = IntOrString::String("25%".into());
     let surge = scaled(rolling.and_then(|r| r.max_surge.as_ref()).unwrap_or(&quarter), total, true);
     let unavailable = scaled(rolling.and_then(|r| r.max_unavailable.as_ref()).unwrap_or(&quarter), total, false);
     if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }

@@ -60,7 +60,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_change_is_looked_at_soon_and_twice_more() {
-        let (mut schedule, start) = (Schedule::default(), Instant::now());
+        let mut schedule = Schedule::default();
+        let start = Instant::now();
         assert_eq!(due(&schedule, start), None);
         schedule.changed(start);
         let mut asked = Vec::new();
@@ -73,7 +74,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_changes_make_one_question_a_second() {
-        let (mut schedule, start) = (Schedule::default(), Instant::now());
+        let mut schedule = Schedule::default();
+        let start = Instant::now();
         let mut asked = 0;
         for tick in 0..500 {
             let now = start + Duration::from_millis(10 * tick);
@@ -88,9 +90,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failures_are_tried_again_ever_more_rarely() {
-        let (mut schedule, start) = (Schedule::default(), Instant::now());
+        let mut schedule = Schedule::default();
+        let start = Instant::now();
         schedule.changed(start);
-        let (mut waits, mut before) = (Vec::new(), start);
+        let mut waits = Vec::new();
+        let mut before = start;
         for _ in 0..9 {
             let at = schedule.next().unwrap();
             waits.push((at - before).as_secs());

@@ -43,11 +43,14 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let mut tasks = Tasks::new();
     tasks.feed(&budgets, enqueue(&queue));
     tasks.feed(&pods, {
-        let (queue, context, budgets) = (queue.clone(), context.clone(), budgets.store());
+        let queue = queue.clone();
+        let context = context.clone();
+        let budgets = budgets.store();
         move |change: &Change<SlimPod>| on_pod(&queue, &context, &budgets, change)
     });
     tasks.feed(&nodes, {
-        let (queue, budgets) = (queue.clone(), budgets.store());
+        let queue = queue.clone();
+        let budgets = budgets.store();
         move |change: &Change<Node>| on_node(&queue, &budgets, change)
     });
     let resized = Resized { queue: queue.clone(), budgets: budgets.store() };
@@ -100,7 +103,8 @@ fn on_pod(
         }
     }
     if let ([first, _, ..], Some(pod)) = (matching.as_slice(), &change.new) {
-        let (namespace, name) = (pod.namespace.as_str(), pod.name.as_str());
+        let namespace = pod.namespace.as_str();
+        let name = pod.name.as_str();
         let text = format!(
             "Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets.  Chose {:?} arbitrarily.",
             first.name()
@@ -118,7 +122,8 @@ struct Resized {
 impl Resized {
     async fn follow<T: Cached>(&self, tasks: &mut Tasks, workloads: &Informer<T>, size: fn(&T) -> Option<i32>) {
         workloads.synced().await;
-        let (queue, budgets) = (self.queue.clone(), self.budgets.clone());
+        let queue = self.queue.clone();
+        let budgets = self.budgets.clone();
         tasks.feed(workloads, move |change: &Change<T>| {
             let of = |object: &Option<Arc<T>>| object.as_deref().and_then(size);
             if of(&change.old) != of(&change.new) {

@@ -126,7 +126,8 @@ fn selector_text(selector: &LabelSelector) -> String {
     let labels = selector.match_labels.iter().flatten().map(|(key, value)| format!("{key}: {value},"));
     let expressions = selector.match_expressions.iter().flatten().map(|requirement| {
         let values = requirement.values.as_deref().unwrap_or_default().join(" ");
-        let (key, operator) = (&requirement.key, &requirement.operator);
+        let key = &requirement.key;
+        let operator = &requirement.operator;
         format!("LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{values}],}},")
     });
     format!(

@@ -46,7 +46,8 @@ impl Scales {
 
     /// Adds up the workloads of `pods`. [`Error::Invalid`] names a pod whose workload has no known size.
     pub(super) async fn expected(&self, pods: &[Arc<SlimPod>]) -> Result<Expected, Error> {
-        let (mut seen, mut sizes) = (HashSet::new(), HashMap::new());
+        let mut seen = HashSet::new();
+        let mut sizes = HashMap::new();
         let mut unmanaged = false;
         for pod in pods {
             let Some(owner) = pod.controller() else {
@@ -93,7 +94,8 @@ impl Scales {
     async fn live(&self, owner: &Owner, namespace: &str) -> Result<Option<Sized>, Error> {
         let found = discovery::scalable(&self.client, &owner.api_version, &owner.kind).await?;
         let Some((resource, scales)) = found else {
-            let (kind, version) = (owner.kind.as_str(), owner.api_version.as_str());
+            let kind = owner.kind.as_str();
+            let version = owner.api_version.as_str();
             return Err(Error::Invalid(format!("no matches for kind {kind:?} in version {version:?}")));
         };
         if !scales {

@@ -22,7 +22,8 @@ const STALE_AFTER: SignedDuration = SignedDuration::from_secs(120);
 pub(super) fn start(tasks: &mut Tasks, context: &Context, pods: &Informer<SlimPod>) {
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     tasks.feed(pods, {
-        let (queue, context) = (queue.clone(), context.clone());
+        let queue = queue.clone();
+        let context = context.clone();
         move |change: &Change<SlimPod>| {
             if change.new.as_ref().is_some_and(|pod| left(pod, context.now()).is_some()) {
                 queue.add(change.key.clone());

@@ -91,7 +91,8 @@ fn on_pod(queue: &WorkQueue<Key>, change: &Change<SlimPod>) {
             pod.is_deleting(),
         )
     };
-    let (old, new) = (change.old.as_deref(), change.new.as_deref());
+    let old = change.old.as_deref();
+    let new = change.new.as_deref();
     let has_claims = old.into_iter().chain(new).any(|pod| !pod.device_claims.is_empty());
     if !has_claims || old.map(facts) == new.map(facts) {
         return;

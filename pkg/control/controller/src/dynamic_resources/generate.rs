@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn long_names_lose_their_ends() {
-        let (a, b) = ("a".repeat(60), "b".repeat(20));
+        let a = "a".repeat(60);
+        let b = "b".repeat(20);
         for (pod, claim, expected) in [
             ("p", "c", "p-c-".to_owned()),
             (&a, "c", format!("{}-", "a".repeat(54))),

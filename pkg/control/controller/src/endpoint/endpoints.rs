@@ -45,7 +45,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     // They have the name of their service.
     tasks.feed(&endpoints, enqueue(&queue));
     tasks.feed(&pods, {
-        let (services, queue) = (services.store(), queue.clone());
+        let services = services.store();
+        let queue = queue.clone();
         move |change| enqueue_services(&services, &queue, change)
     });
     let controller = Arc::new(Controller {
@@ -230,7 +231,8 @@ mod tests {
                 (ports, ips(&s.addresses), ips(&s.not_ready_addresses))
             })
             .collect();
-        let (a, b) = ("10.0.0.1".to_owned(), "10.0.0.2".to_owned());
+        let a = "10.0.0.1".to_owned();
+        let b = "10.0.0.2".to_owned();
         assert_eq!(
             shape,
             [(vec![8080, 9], vec![a.clone()], vec![b.clone()]), (vec![1], vec![a], vec![]), (vec![2], vec![], vec![b]),]

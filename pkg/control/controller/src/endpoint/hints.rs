@@ -25,7 +25,8 @@ mod tests {
 
     #[test]
     fn ready_endpoints_serve_their_surroundings() {
-        let (zone, node) = (json!({ "forZones": [{ "name": "a" }] }), json!({ "forNodes": [{ "name": "n" }] }));
+        let zone = json!({ "forZones": [{ "name": "a" }] });
+        let node = json!({ "forNodes": [{ "name": "n" }] });
         let both = json!({ "forNodes": [{ "name": "n" }], "forZones": [{ "name": "a" }] });
         for (distribution, ready, node_name, zone_name, expected) in [
             (Some("PreferSameZone"), true, Some("n"), Some("a"), zone.clone()),

@@ -51,7 +51,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed(&services, enqueue(&queue));
     tasks.feed(&endpoints, enqueue(&queue));
     tasks.feed(&slices, {
-        let (controller, queue) = (controller.clone(), queue.clone());
+        let controller = controller.clone();
+        let queue = queue.clone();
         move |change| on_slice(&controller.expectations, &queue, MANAGER, change)
     });
     tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });

@@ -173,7 +173,8 @@ impl OfPod<'_> {
         if addresses.is_empty() || pod.is_finished() {
             return None;
         }
-        let (serving, terminating) = (pod.is_ready(), pod.is_deleting());
+        let serving = pod.is_ready();
+        let terminating = pod.is_deleting();
         let ready = self.publish_not_ready || (serving && !terminating);
         let named = !pod.hostname.is_empty() && pod.subdomain == self.service_name;
         Some(Endpoint {

@@ -92,7 +92,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
 impl Controller {
     /// A pod's endpoints include the zone of its node, which is often seen later than the pod.
     fn on_node(&self, change: &Change<Node>) {
-        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let old = change.old.as_deref();
+        let new = change.new.as_deref();
         let has_moved = old.and_then(zone) != new.and_then(zone);
         if !has_moved && old.and_then(auto_hints::weight) == new.and_then(auto_hints::weight) {
             return;
@@ -108,7 +109,8 @@ impl Controller {
             wanted.groups.iter_mut().filter(|((of, _), _)| of == family).flat_map(|(_, endpoints)| endpoints);
         if let Err(why) = auto_hints::zones(&self.nodes.list()).and_then(|zones| auto_hints::assign(&zones, endpoints))
         {
-            let (about, text) = (client::recorder::reference(service), format!("{why}, addressType: {family}"));
+            let about = client::recorder::reference(service);
+            let text = format!("{why}, addressType: {family}");
             self.context.recorder.event(&about, client::EventType::Warning, "TopologyAwareHintsDisabled", &text);
         }
     }
@@ -141,7 +143,8 @@ impl Controller {
     }
 
     fn wanted(&self, service: &Service, pods: &[Arc<SlimPod>]) -> Wanted {
-        let (mut wanted, is_auto) = (Wanted::default(), auto_hints::is_wanted(service));
+        let mut wanted = Wanted::default();
+        let is_auto = auto_hints::is_wanted(service);
         for family in families(service) {
             let mut any = false;
             for pod in pods {

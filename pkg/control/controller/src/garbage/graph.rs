@@ -224,7 +224,8 @@ mod tests {
     use super::*;
 
     fn owner(uid: &str, blocks: bool) -> Owner {
-        let (name, uid) = (uid.into(), uid.into());
+        let name = uid.into();
+        let uid = uid.into();
         Owner { api_version: "apps/v1".into(), kind: "ReplicaSet".into(), name, uid, controller: true, blocks }
     }
 

@@ -126,7 +126,8 @@ impl World {
     }
 
     fn monitor(&self, api: &str, kind: &str) -> Monitor {
-        let (collector, synced) = (self.collector.clone(), watch::channel(false).0);
+        let collector = self.collector.clone();
+        let synced = watch::channel(false).0;
         Monitor { collector, api_version: api.into(), kind: kind.into(), is_late: false, synced }
     }
 

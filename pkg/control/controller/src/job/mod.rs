@@ -154,7 +154,8 @@ impl Controller {
     }
 
     async fn claim(&self, job: &Arc<Job>) -> Result<Vec<Arc<SlimPod>>, Error> {
-        let (uid, namespace) = (job.metadata.uid.as_deref().unwrap_or(""), job.namespace());
+        let uid = job.metadata.uid.as_deref().unwrap_or("");
+        let namespace = job.namespace();
         let selector = selector(job)?;
         let candidates = self.pods_by_owner.get(uid).into_iter().chain(self.free_pods.get(namespace));
         // A pod that no longer matches the selector loses our finalizer as well.

@@ -23,7 +23,8 @@ struct Followed<T> {
 
 impl<T: Cached> Followed<T> {
     fn new(informers: &Informers, scope: Scope, queue: &WorkQueue<()>) -> Self {
-        let (informer, queue) = (informers.get::<T>(scope), queue.clone());
+        let informer = informers.get::<T>(scope);
+        let queue = queue.clone();
         let handler = informer.handle(move |_| queue.add_after((), PAUSE));
         Self { informer, _handler: handler }
     }

@@ -69,7 +69,8 @@ pub fn plan(
     let mut ports = Ports { reserved: &settings.reserved, owners: HashMap::new() };
     let is_restricted = hosts.iter().any(Host::is_enabled);
     let balancers: Vec<&Host> = hosts.iter().filter(|host| host.is_enabled() || !is_restricted).collect();
-    let (mut assignments, mut ingress_obstacle) = (Vec::new(), None);
+    let mut assignments = Vec::new();
+    let mut ingress_obstacle = None;
     for service in services {
         if let Some(older) =
             ingress.take_if(|ingress| ingress.status.age(&ingress.metadata) < service.status.age(&service.metadata))
@@ -128,7 +129,8 @@ impl<'a> Ports<'a> {
     /// Takes a Service's ports on the nodes where all of them are free. Returns these nodes and an obstacle on another.
     /// A node is taken even if it is not ready or has no endpoint, so that the Service keeps its ports during a restart.
     fn take(&mut self, service: &Arc<Service>, hosts: &[&'a Host]) -> (Vec<&'a Host>, Option<String>) {
-        let (mut free, mut obstacle) = (Vec::new(), None);
+        let mut free = Vec::new();
+        let mut obstacle = None;
         for host in hosts.iter().filter(|host| host.may_serve(&service.metadata)) {
             match service.ports().find_map(|port| self.obstacle(host, &port)) {
                 Some(found) => obstacle = obstacle.or(Some(found)),
@@ -144,7 +146,8 @@ impl<'a> Ports<'a> {
 
     /// Takes the ports on the nodes that serve the Ingress. Returns the first obstacle.
     fn take_for_ingress(&mut self, ingress: &Ingress, hosts: &'a [Host]) -> Option<String> {
-        let (mut obstacle, owner) = (None, format!("Ingress {}", ingress.metadata.key()));
+        let mut obstacle = None;
+        let owner = format!("Ingress {}", ingress.metadata.key());
         for host in hosts.iter().filter(|host| ingress.is_served_by(host)) {
             for port in Ingress::ports() {
                 match self.obstacle(host, &port) {

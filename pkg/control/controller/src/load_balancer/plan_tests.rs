@@ -131,7 +131,8 @@ fn other_services_are_left_alone() {
 #[test]
 fn a_port_belongs_to_the_oldest_service() {
     let taken = "port 80/TCP of the nodes is taken by the older Service ns/old";
-    let (old, new) = (|spec| service("old", 1, &spec), |spec| service("new", 2, &spec));
+    let old = |spec| service("old", 1, &spec);
+    let new = |spec| service("new", 2, &spec);
     let ports = |ports: &[(&str, u16)]| {
         let port = |(protocol, port): &(&str, u16)| json!({ "protocol": protocol, "port": port });
         json!({ "ports": ports.iter().map(port).collect::<Vec<_>>() })
@@ -301,7 +302,8 @@ fn gateways_share_the_pool_with_services() {
     let list = |values: &[&str]| values.iter().map(|value| json!({ "value": value })).collect::<Vec<_>>();
     let gateway = |name: &str, chosen: &[&str], has: &[&str]| {
         let metadata = json!({ "name": name, "namespace": "ns" });
-        let (spec, status) = (json!({ "addresses": list(chosen) }), json!({ "addresses": list(has) }));
+        let spec = json!({ "addresses": list(chosen) });
+        let status = json!({ "addresses": list(has) });
         json!({ "metadata": metadata, "spec": spec, "status": status })
     };
     let mut foreign = gateway("a", &[], &["192.0.2.8"]);

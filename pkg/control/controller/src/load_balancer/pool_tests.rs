@@ -68,7 +68,8 @@ fn every_service_has_its_own_address_and_keeps_it() {
 
 #[test]
 fn services_get_an_address_of_each_family_that_the_pool_has() {
-    let (v4, v6) = (range("192.0.2.9", "192.0.2.9"), range("fd00::", "fd00::ffff:ffff"));
+    let v4 = range("192.0.2.9", "192.0.2.9");
+    let v6 = range("fd00::", "fd00::ffff:ffff");
     let families = |families: &[&str]| vec![service("a", &[], &json!({ "ipFamilies": families }))];
     let none = " (the pool of load balancer addresses has none of the Service's address family)";
     for (ranges, services, expected) in [

@@ -228,8 +228,9 @@ mod tests {
 
     #[test]
     fn one_migration_of_a_resource_runs_at_a_time() {
-        let (run, old, done) =
-            (&[("Running", "True")][..], &[][..], &[("Running", "False"), ("Succeeded", "True")][..]);
+        let run = &[("Running", "True")][..];
+        let old = &[][..];
+        let done = &[("Running", "False"), ("Succeeded", "True")][..];
         let failed = &[("Running", "True"), ("Failed", "True")][..];
         for (all, wanted) in [
             (vec![], None),

@@ -56,7 +56,8 @@ pub async fn newest(client: &Client, resource: &Resource) -> Result<String, Erro
 pub async fn rewrite(client: &Client, resource: &Resource, from: &str, pace: &Pace) -> Result<(), Ended> {
     let kind = kind_of(resource);
     let all: Api<DynamicObject> = Api::all_with(client.clone(), &kind);
-    let (mut params, mut done) = (ListParams::default().limit(PAGE), 0);
+    let mut params = ListParams::default().limit(PAGE);
+    let mut done = 0;
     loop {
         // If a page expired, the next attempt starts over and skips everything already written.
         let page = all.list_metadata(&params).await.map_err(|error| Ended::Interrupted(error.into()))?;

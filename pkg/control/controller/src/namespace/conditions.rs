@@ -59,7 +59,8 @@ fn said(remains: &Remains) -> [Said; 5] {
         Said {
             kind: "NamespaceDeletionContentFailure",
             problem: (!remains.errors.is_empty()).then(|| {
-                let (count, errors) = (remains.errors.len(), remains.errors.join(", "));
+                let count = remains.errors.len();
+                let errors = remains.errors.join(", ");
                 ("ContentDeletionFailed", format!("Failed to delete all resource types, {count} remaining: {errors}"))
             }),
             fine: ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),

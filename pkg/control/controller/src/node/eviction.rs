@@ -60,7 +60,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
         }
     });
     tasks.feed(&pods, {
-        let (queue, nodes) = (queue.clone(), nodes.store());
+        let queue = queue.clone();
+        let nodes = nodes.store();
         move |change: &Change<SlimPod>| {
             let Some(pod) = &change.new else { return };
             if nodes.get("", &pod.node_name).is_some_and(|node| !no_execute(&node).is_empty()) {

@@ -106,7 +106,8 @@ pub async fn run(context: Context, cluster_cidr: PerFamily<IpNet>) -> Result<(),
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let mut tasks = Tasks::new();
     tasks.feed(&nodes, {
-        let (queue, ranges) = (queue.clone(), ranges.clone());
+        let queue = queue.clone();
+        let ranges = ranges.clone();
         move |change: &Change<Node>| {
             match &change.new {
                 None => release(&ranges, &queue, &change.key.name),

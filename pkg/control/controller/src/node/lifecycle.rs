@@ -200,7 +200,8 @@ impl Controller {
         if live.items.first().map(|lease| &lease.spec) != cached.as_ref().map(|lease| &lease.spec) {
             self.heard_of(name);
         }
-        let (grace, silent) = (plan::grace(node, self.grace), self.silence.lock().of(name));
+        let grace = plan::grace(node, self.grace);
+        let silent = self.silence.lock().of(name);
         if silent < grace {
             return Ok(Some(grace - silent));
         }

@@ -97,7 +97,8 @@ pub(crate) async fn run(context: Context, forecast: Arc<dyn Forecast>) -> Result
         }
     });
     tasks.feed(&pods, {
-        let (queue, nodes) = (queue.clone(), nodes.store());
+        let queue = queue.clone();
+        let nodes = nodes.store();
         move |change: &Change<SlimPod>| {
             let Some(pod) = &change.new else { return };
             let has_arrived = change.old.as_ref().is_none_or(|old| old.node_name != pod.node_name);
@@ -135,7 +136,8 @@ mod tests {
 
     #[test]
     fn an_event_is_repeated_only_when_it_has_changed_or_is_old() {
-        let (mut said, start) = (Said::default(), Instant::now());
+        let mut said = Said::default();
+        let start = Instant::now();
         let mut due = |messages: &[&str], later: Duration| {
             let pod = ObjectReference { uid: Some("1".into()), ..ObjectReference::default() };
             let waiting = messages.iter().map(|text| WaitingPod { pod: pod.clone(), message: (*text).to_owned() });

@@ -27,7 +27,9 @@ pub async fn run(context: Context) -> Result<(), Error> {
     let step = Arc::new(Mutex::new(next_step(0, nodes.store().len())));
     let mut tasks = Tasks::new();
     tasks.feed(&nodes, {
-        let (queue, nodes, step) = (queue.clone(), nodes.store(), step.clone());
+        let queue = queue.clone();
+        let nodes = nodes.store();
+        let step = step.clone();
         move |change: &Change<Node>| {
             let mut step = step.lock();
             let next = next_step(*step, nodes.len());

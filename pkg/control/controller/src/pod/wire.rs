@@ -220,7 +220,8 @@ impl From<Wire> for SlimPod {
         }
         let conditions = status.conditions.unwrap_or_default();
         let changed = |kind: &str| conditions.iter().find(|one| one.kind == kind)?.last_transition_time;
-        let (ready_changed, disruption_changed) = (changed("Ready"), changed("DisruptionTarget"));
+        let ready_changed = changed("Ready");
+        let disruption_changed = changed("DisruptionTarget");
         let condition = |c: StatusCondition| Condition { kind: c.kind, status: c.status, reason: c.reason };
         let conditions: Vec<Condition> = conditions.into_iter().map(condition).collect();
         let labels: Vec<_> = metadata.labels.unwrap_or_default().into_iter().collect();

@@ -126,7 +126,8 @@ async fn schemas(
     objects: Vec<GroupVersionKind>,
     params: Option<GroupVersionKind>,
 ) -> Result<(Vec<Typed>, Option<Published>), Error> {
-    let (mut typed, mut own) = (Vec::new(), None);
+    let mut typed = Vec::new();
+    let mut own = None;
     let mut wanted: Vec<(GroupVersionKind, bool)> = objects.into_iter().map(|kind| (kind, false)).collect();
     wanted.extend(params.map(|kind| (kind, true)));
     wanted.sort_by(|(a, _), (b, _)| a.cmp(b));

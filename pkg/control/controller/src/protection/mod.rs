@@ -70,7 +70,8 @@ pub async fn claims(context: Context) -> Result<(), Error> {
     let mut tasks = Tasks::new();
     tasks.feed(&claims, enqueue(&queue));
     tasks.feed(&pods, {
-        let (queue, claims) = (queue.clone(), claims.store());
+        let queue = queue.clone();
+        let claims = claims.store();
         move |change: &Change<SlimPod>| {
             let is_replaced = |pod: &SlimPod| change.old.as_ref().is_some_and(|old| old.uid != pod.uid);
             if change.new.as_ref().is_none_or(|pod| pod.is_deleting() || is_replaced(pod)) {

@@ -131,7 +131,8 @@ impl<K: ReplicaKind> Controller<K> {
     }
 
     async fn claim(&self, set: &Arc<K>) -> Result<Vec<Arc<SlimPod>>, Error> {
-        let (uid, namespace) = (set.metadata().uid.as_deref().unwrap_or(""), set.namespace());
+        let uid = set.metadata().uid.as_deref().unwrap_or("");
+        let namespace = set.namespace();
         let selector = set.pod_selector()?;
         let candidates = self.pods_by_owner.get(uid).into_iter().chain(self.orphans.get(namespace));
         let matches = |pod: &SlimPod| !set.pod_selector_is_empty() && pod.matches(&selector);
@@ -200,7 +201,8 @@ impl<K: ReplicaKind> Controller<K> {
             self.expectations.expect_deletion(key, &pod.uid);
         }
         let deletions = doomed.iter().map(|pod| {
-            let (api, reference) = (&api, &reference);
+            let api = &api;
+            let reference = &reference;
             async move {
                 match api.delete(&pod.name, &skeleton::delete_uid(&pod.uid)).await {
                     Ok(_) => {
@@ -255,7 +257,8 @@ impl<K: ReplicaKind> Controller<K> {
             return Ok(());
         }
         let metadata = set.metadata();
-        let (namespace, name) = (metadata.namespace.as_deref().unwrap_or(""), metadata.name.as_deref().unwrap_or(""));
+        let namespace = metadata.namespace.as_deref().unwrap_or("");
+        let name = metadata.name.as_deref().unwrap_or("");
         let mut wanted = (**set).clone();
         wanted.set_status(status);
         let api = K::api(&self.context.client, namespace);

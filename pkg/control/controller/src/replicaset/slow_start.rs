@@ -8,7 +8,8 @@ where
     F: Fn() -> Fut,
     Fut: Future<Output = Result<(), E>>,
 {
-    let (mut left, mut batch) = (count, 1);
+    let mut left = count;
+    let mut batch = 1;
     while left > 0 {
         let size = batch.min(left);
         let outcomes = futures::future::join_all((0..size).map(|_| call())).await;

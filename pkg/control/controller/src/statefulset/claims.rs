@@ -193,8 +193,11 @@ mod tests {
 
     #[test]
     fn a_claim_goes_with_whom_the_policy_says() {
-        let (to_set, to_pod) = (owner("StatefulSet", "db", "u"), owner("Pod", "db-5", "p"));
-        let (none, set_, pod): (&[Value], &[Value], &[Value]) = (&[], &[to_set], &[to_pod]);
+        let to_set = owner("StatefulSet", "db", "u");
+        let to_pod = owner("Pod", "db-5", "p");
+        let none: &[Value] = &[];
+        let set_: &[Value] = &[to_set];
+        let pod: &[Value] = &[to_pod];
         // Policy; the right owners for a pod that stays, and for one that is scaled away.
         for (deleted, scaled, staying, leaving) in [
             ("Retain", "Retain", "", ""),

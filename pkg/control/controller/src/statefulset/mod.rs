@@ -299,7 +299,8 @@ impl Controller {
             if self.claims.get(set.namespace(), claim.name()).is_some() {
                 continue;
             }
-            let (set_name, pod) = (set.name(), format!("{}-{ordinal}", set.name()));
+            let set_name = set.name();
+            let pod = format!("{}-{ordinal}", set.name());
             match api.create(&PostParams::default(), &claim).await {
                 Ok(_) => {
                     let text = format!("create Claim {} Pod {pod} in StatefulSet {set_name} success", claim.name());

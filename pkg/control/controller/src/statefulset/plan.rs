@@ -212,7 +212,8 @@ pub(super) fn status(
     let of = |name: &str| count(&|pod| !pod.is_deleting() && revision(pod) == name);
     let total = count(&|_| true);
     let ready = count(&is_running_and_ready);
-    let (mut current, updated) = (of(&revisions.current), of(&revisions.update));
+    let mut current = of(&revisions.current);
+    let updated = of(&revisions.update);
     let mut current_revision = revisions.current.clone();
     // The rollout is complete when every pod has the new revision and is healthy.
     let whole = partition(set) == Some(0) || revisions.current == revisions.update;
@@ -329,7 +330,8 @@ mod tests {
         let pods = |states: [(&str, &str); 5]| -> Vec<_> {
             (0..).zip(states).map(|(ordinal, (revision, state))| pod(ordinal, revision, state)).collect()
         };
-        let (old, new) = (("old", "ready"), ("new", "ready"));
+        let old = ("old", "ready");
+        let new = ("new", "ready");
         for policy in ["OrderedReady", "Parallel"] {
             let run = |most: Value, states| run(&roll(most, policy), &pods(states));
             assert_eq!(run(json!(2), [old; 5]), [delete(4), delete(3)], "{policy}");
@@ -337,7 +339,8 @@ mod tests {
             assert_eq!(run(json!("1%"), [old; 5]), [delete(4)], "one at least");
             assert_eq!(run(json!(9), [old, old, new, new, new]), [delete(1)], "down to the partition");
         }
-        let (broken, gone) = (("old", "unready"), ("old", "deleting"));
+        let broken = ("old", "unready");
+        let gone = ("old", "deleting");
         let run = |policy: &str, states| run(&roll(json!(2), policy), &pods(states));
         assert_eq!(run("OrderedReady", [old, old, old, broken, old]), [], "waits for the broken one");
         assert_eq!(run("Parallel", [old, broken, old, broken, old]), [delete(3), delete(1)]);

@@ -52,8 +52,10 @@ pub struct Binder {
 
 pub async fn run(context: Context) -> Result<(), Error> {
     let informers = &context.informers;
-    let (claims, volumes) = (informers.get::<Claim>(Scope::all()), informers.get::<Volume>(Scope::all()));
-    let (classes, pods) = (informers.get::<StorageClass>(Scope::all()), informers.get::<SlimPod>(Scope::all()));
+    let claims = informers.get::<Claim>(Scope::all());
+    let volumes = informers.get::<Volume>(Scope::all());
+    let classes = informers.get::<StorageClass>(Scope::all());
+    let pods = informers.get::<SlimPod>(Scope::all());
     claims.synced().await;
     volumes.synced().await;
     classes.synced().await;
@@ -101,7 +103,8 @@ impl Binder {
         view.see_claim(change);
         self.queue.add(Key::Claim(change.key.clone()));
         let side = |claim: &Option<Arc<Claim>>| claim.as_ref().map(|claim| (claim.uid.clone(), claim.volume.clone()));
-        let (old, new) = (side(&change.old), side(&change.new));
+        let old = side(&change.old);
+        let new = side(&change.new);
         if old == new {
             return;
         }

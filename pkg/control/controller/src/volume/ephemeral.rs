@@ -77,7 +77,9 @@ fn is_for(claim: &Claim, pod: &SlimPod) -> Result<(), String> {
     if claim.controller() == Some(&pod.uid) {
         return Ok(());
     }
-    let (namespace, claim, pod) = (&pod.namespace, &claim.name, &pod.name);
+    let namespace = &pod.namespace;
+    let claim = &claim.name;
+    let pod = &pod.name;
     Err(format!("PVC {namespace}/{claim} was not created for pod {namespace}/{pod} (pod is not owner)"))
 }
 

@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn only_a_bound_claim_that_asks_for_more_is_told() {
         let claim = |phase, request, has| Claim { phase, request, status_bytes: has, ..Claim::default() };
-        let (bound, pending) = (ClaimPhase::Bound, ClaimPhase::Pending);
+        let bound = ClaimPhase::Bound;
+        let pending = ClaimPhase::Pending;
         for (old, new, expected) in [
             (claim(bound, 1, Some(1)), claim(bound, 2, Some(1)), true),
             (claim(bound, 1, Some(5)), claim(bound, 2, Some(5)), false),

@@ -14,7 +14,8 @@ fn class(name: &str, provisioner: &str, mode: &str, default: bool) -> Arc<Storag
 }
 
 fn classes() -> Vec<Arc<StorageClass>> {
-    let (now, later) = ("Immediate", "WaitForFirstConsumer");
+    let now = "Immediate";
+    let later = "WaitForFirstConsumer";
     vec![
         class("ext", "example.com/ext", now, false),
         class("noprov", "kubernetes.io/no-provisioner", now, false),
@@ -91,7 +92,8 @@ fn claims_without_a_volume() {
              running and correctly registered."
         )
     };
-    let (ext, ebs) = (external("example.com/ext"), external("ebs.csi.aws.com"));
+    let ext = external("example.com/ext");
+    let ebs = external("ebs.csi.aws.com");
     let first = "Normal WaitForFirstConsumer waiting for first consumer to be created before binding";
     let one = "Normal WaitForPodScheduled waiting for pod a to be scheduled";
     let two = "Normal WaitForPodScheduled waiting for pods a,b to be scheduled";

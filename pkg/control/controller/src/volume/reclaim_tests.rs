@@ -92,7 +92,8 @@ fn policies() {
 
 #[test]
 fn finalizers_follow_the_policy() {
-    let (held, outside) = (BUILT_IN_FINALIZER, OUTSIDE_FINALIZER);
+    let held = BUILT_IN_FINALIZER;
+    let outside = OUTSIDE_FINALIZER;
     for (maker, policy, before, after) in [
         ("kubernetes.io/foo", "Delete", ["a"].as_slice(), Some(["a", held].as_slice())),
         ("kubernetes.io/foo", "Delete", &["a", held], None),

@@ -60,14 +60,16 @@ fn node_object(name: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_gets_its_certificates_and_keeps_its_name() {
     let (api, shutdown) = start().await;
-    let (key, none) = (KeyPair::generate().unwrap(), Sans::default());
+    let key = KeyPair::generate().unwrap();
+    let none = Sans::default();
     ask(&api, joiner(), "first", KUBELET_CLIENT, "n1", &key, &none).await;
     let pem = certificate(&api, "first").await;
     let verifier = pki::ClientVerifier::new(pki::tls::roots([api.pki.client_ca().cert()]).unwrap());
     let subject = verifier.verify(&pki::tls::certs_from_pem(pem.as_bytes()).unwrap()).unwrap();
     assert_eq!((subject.common_name.as_str(), subject.organizations.len()), ("system:node:n1", 1));
 
-    let (stranger, again) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let stranger = KeyPair::generate().unwrap();
+    let again = KeyPair::generate().unwrap();
     ask(&api, joiner(), "stranger", KUBELET_CLIENT, "n1", &stranger, &none).await;
     let why = denial(&api, "stranger").await;
     assert!(why.contains("--node-name") && why.contains("kubectl delete node n1"), "{why}");

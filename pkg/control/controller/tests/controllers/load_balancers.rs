@@ -40,7 +40,8 @@ async fn services_have_the_addresses_of_the_nodes() {
     })
     .await;
     api.post(SERVICES, &service("web", 80)).await.expect(201);
-    let (web, other) = (format!("{SERVICES}/web"), format!("{SERVICES}/other"));
+    let web = format!("{SERVICES}/web");
+    let other = format!("{SERVICES}/other");
     until(&api, &web, |_, service| (addresses(service) == ["10.0.0.1"]).then_some(())).await;
     api.post(NODES, &node("b", "10.0.0.2")).await.expect(201);
     until(&api, &web, |_, service| (addresses(service) == ["10.0.0.1", "10.0.0.2"]).then_some(())).await;

@@ -155,7 +155,8 @@ impl World {
     /// Changes the policy of a claim's volume to Retain.
     async fn retain_any(&mut self) {
         let Some(claim) = self.any(CLAIMS).await else { return };
-        let (uid, volume) = (text(&claim["metadata"]["uid"]), text(&claim["spec"]["volumeName"]));
+        let uid = text(&claim["metadata"]["uid"]);
+        let volume = text(&claim["spec"]["volumeName"]);
         if !volume.starts_with("pvc-") || !self.wanted.contains(uid) {
             return;
         }
@@ -198,7 +199,8 @@ impl World {
 
     /// Differences from the rules once nothing changes any more.
     async fn disagreements(&self) -> Vec<String> {
-        let (claims, volumes) = (self.list(CLAIMS).await, self.list(VOLUMES).await);
+        let claims = self.list(CLAIMS).await;
+        let volumes = self.list(VOLUMES).await;
         let mut wrong: Vec<String> = claims.iter().filter_map(|claim| judge_claim(claim, &volumes)).collect();
         wrong.extend(volumes.iter().filter_map(|volume| judge_volume(volume, &claims)));
         for (node, path) in self.nodes.folders() {
@@ -235,7 +237,8 @@ fn bytes(quantity: &Value) -> i64 {
 
 /// Whether a volume is free or reserved for the claim, and large enough. (All have the same access mode.)
 fn does(volume: &Value, claim: &Value) -> bool {
-    let (owner, spec) = (&volume["spec"]["claimRef"], &claim["spec"]);
+    let owner = &volume["spec"]["claimRef"];
+    let spec = &claim["spec"];
     let is_kept = owner["name"] == claim["metadata"]["name"]
         && (owner["uid"].is_null() || owner["uid"] == claim["metadata"]["uid"]);
     let is_free = owner.is_null() && text(&volume["spec"]["storageClassName"]) == text(&spec["storageClassName"]);
@@ -249,7 +252,8 @@ fn is_bound_by_user(object: &Value) -> bool {
 }
 
 fn judge_claim(claim: &Value, volumes: &[Value]) -> Option<String> {
-    let (name, asked) = (text(&claim["metadata"]["name"]), &claim["spec"]["volumeName"]);
+    let name = text(&claim["metadata"]["name"]);
+    let asked = &claim["spec"]["volumeName"];
     let volume = named(volumes, asked);
     let is_ours = volume.is_some_and(|volume| volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"]);
     match text(&claim["status"]["phase"]) {
@@ -275,7 +279,8 @@ fn judge_claim(claim: &Value, volumes: &[Value]) -> Option<String> {
 }
 
 fn judge_volume(volume: &Value, claims: &[Value]) -> Option<String> {
-    let (name, owner) = (text(&volume["metadata"]["name"]), &volume["spec"]["claimRef"]);
+    let name = text(&volume["metadata"]["name"]);
+    let owner = &volume["spec"]["claimRef"];
     let claim = claims.iter().find(|claim| claim["metadata"]["uid"] == owner["uid"]);
     let phase = text(&volume["status"]["phase"]);
     let expected = match claim {
@@ -295,7 +300,8 @@ async fn watch_for_doubles(api: Api, faults: Arc<Mutex<Vec<String>>>) {
     let mut events = api.watch(&format!("{CLAIMS}?watch=true")).await;
     let mut bound: BTreeMap<String, String> = BTreeMap::new();
     while let Some(event) = events.next().await {
-        let (claim, uid) = (&event["object"], text(&event["object"]["metadata"]["uid"]).to_owned());
+        let claim = &event["object"];
+        let uid = text(&event["object"]["metadata"]["uid"]).to_owned();
         bound.retain(|_, owner| *owner != uid);
         if event["type"] != "DELETED" && claim["status"]["phase"] == "Bound" {
             let volume = text(&claim["spec"]["volumeName"]).to_owned();
@@ -328,7 +334,9 @@ async fn nobody_loses_data_and_no_two_share_them() {
         api.post(CLASSES, &class).await.expect(201);
     }
     let random = StdRng::seed_from_u64(seed);
-    let (names, wanted, retained) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    let names = BTreeMap::new();
+    let wanted = BTreeSet::new();
+    let retained = BTreeSet::new();
     let mut world = World { api, nodes, random, made: 0, names, wanted, retained };
     for node in ["n0", "n1", "n2"] {
         world.add_node(node).await;
@@ -364,7 +372,8 @@ async fn nobody_loses_data_and_no_two_share_them() {
         objects.iter().for_each(|object| *count.entry(text(&object["status"]["phase"]).to_owned()).or_default() += 1);
         count
     };
-    let (claims, volumes) = (phases(world.list(CLAIMS).await), phases(world.list(VOLUMES).await));
+    let claims = phases(world.list(CLAIMS).await);
+    let volumes = phases(world.list(VOLUMES).await);
     eprintln!("claims {claims:?}, volumes {volumes:?}, {} folders removed", world.nodes.removed().len());
     shutdown.trigger();
 }

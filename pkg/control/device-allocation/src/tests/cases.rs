@@ -30,7 +30,8 @@ fn requests_get_devices() {
     let two = [request("g", "gpu", json!({})), request("n", "any", json!({}))];
     let memory = "device.capacity['d'].memory.compareTo(quantity('20Gi')) > 0";
     let first = |alternatives: &[Value]| json!({ "name": "r", "firstAvailable": alternatives });
-    let (three, one) = (alternative("three", "gpu", json!({ "count": 3 })), alternative("one", "any", json!({})));
+    let three = alternative("three", "gpu", json!({ "count": 3 }));
+    let one = alternative("one", "any", json!({}));
     for (case, claims, expected) in [
         ("one", vec![gpu(json!({}))], Ok("r=p/gpu-0")),
         ("two", vec![gpu(json!({ "count": 2 }))], Ok("r=p/gpu-0 r=p/gpu-1")),

@@ -75,7 +75,8 @@ type Pick = (usize, usize, usize, usize);
 fn is_valid(devices: &[Dev], asks: &[Ask], picks: &[Pick]) -> bool {
     let wish = |pick: &Pick| &asks[pick.0].requests[pick.1][pick.2];
     let each = picks.iter().enumerate().all(|(i, pick)| {
-        let (device, wish_here) = (&devices[pick.3], wish(pick));
+        let device = &devices[pick.3];
+        let wish_here = wish(pick);
         // The order of picks matters only for admin access: it may come after an ordinary one, but not before.
         let mut same = picks[..i].iter().filter(|earlier| earlier.3 == pick.3);
         let is_free = match wish_here.is_admin {

@@ -51,7 +51,8 @@ fn read_term(term: &mut Fields<'_>) -> NodeSelectorTerm {
 }
 
 fn read_requirement(fields: &mut Fields<'_>, operators: &[&str]) -> NodeSelectorRequirement {
-    let (key, operator) = (fields.required("key"), fields.required("operator"));
+    let key = fields.required("key");
+    let operator = fields.required("operator");
     label_name(fields, &fields.path("key"), key);
     if !operator.is_empty() && !operators.contains(&operator) {
         fields.fault(Error::not_supported(&fields.path("operator"), operator, operators));

@@ -129,9 +129,11 @@ impl Default for Preemption {
 impl Arguments {
     /// Reads the field `pluginConfig` of a profile.
     pub fn read(profile: &mut Fields<'_>) -> Self {
-        let (mut arguments, mut seen) = (Self::default(), Vec::new());
+        let mut arguments = Self::default();
+        let mut seen = Vec::new();
         for mut plugin in profile.objects("pluginConfig") {
-            let (name, path) = (plugin.required("name"), plugin.path("name"));
+            let name = plugin.required("name");
+            let path = plugin.path("name");
             if seen.contains(&name) {
                 plugin.fault(Error::duplicate(&path, name));
             }
@@ -184,7 +186,8 @@ impl Fit {
                 })
                 .collect()
         };
-        let (ignored_resources, ignored_groups) = (names("ignoredResources"), names("ignoredResourceGroups"));
+        let ignored_resources = names("ignoredResources");
+        let ignored_groups = names("ignoredResourceGroups");
         let defaults = Self { ignored_resources, ignored_groups, ..Self::default() };
         let Some(mut scoring) = fields.object("scoringStrategy") else { return defaults };
         let kind = scoring.choice("type", &["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"]);
@@ -338,7 +341,8 @@ impl DynamicResources {
 
 impl Preemption {
     fn read(fields: &mut Fields<'_>) -> Self {
-        let (defaults, number) = (Self::default(), |value: i64| usize::try_from(value).unwrap_or(0));
+        let defaults = Self::default();
+        let number = |value: i64| usize::try_from(value).unwrap_or(0);
         let percentage = fields.integer("minCandidateNodesPercentage", 0..=100).map(number);
         let absolute = fields.integer("minCandidateNodesAbsolute", 0..=i32::MAX.into()).map(number);
         if (percentage, absolute) == (Some(0), Some(0)) {

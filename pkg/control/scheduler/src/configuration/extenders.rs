@@ -35,7 +35,8 @@ pub struct Extender {
 
 /// The extenders, and the resources that only they check.
 pub fn read(configuration: &mut Fields<'_>) -> (Vec<Extender>, Vec<String>) {
-    let (mut extenders, mut unchecked) = (Vec::<Extender>::new(), Vec::new());
+    let mut extenders = Vec::<Extender>::new();
+    let mut unchecked = Vec::new();
     for mut fields in configuration.objects("extenders") {
         let Some(extender) = read_one(&mut fields, &mut unchecked) else { continue };
         if !extender.bind_verb.is_empty() && extenders.iter().any(|other| !other.bind_verb.is_empty()) {

@@ -119,7 +119,8 @@ impl Driver {
 
     fn device_claim_changed(&mut self, change: Change<ResourceClaim>) {
         let key = change.key;
-        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let old = change.old.as_deref();
+        let new = change.new.as_deref();
         let is_free = new.and_then(allocation).is_none();
         let status = |claim: Option<&ResourceClaim>| claim.and_then(|claim| claim.status.clone());
         let matters = old.is_none() || status(old) != status(new);
@@ -143,8 +144,11 @@ impl Driver {
         let Some(timeout) = timeout else { return true };
         match self.state.devices.reserve(pod, node) {
             Ok(allotment) => {
-                let (allotment, stage) = (Arc::new(allotment), Stage::Reserved);
-                let (key, pod, node) = (key.clone(), pod.clone(), node.metadata.name.clone());
+                let allotment = Arc::new(allotment);
+                let stage = Stage::Reserved;
+                let key = key.clone();
+                let pod = pod.clone();
+                let node = node.metadata.name.clone();
                 let entry = Entry { key, pod: pod.clone(), node, allotment, stage, timeout };
                 self.allotted.0.insert(pod.metadata.uid.clone(), entry);
                 true
@@ -163,8 +167,11 @@ impl Driver {
             return self.write_binding(key, pod, node, permit);
         };
         entry.stage = Stage::Writing;
-        let (allotment, devices) = (entry.allotment.clone(), self.state.devices.clone());
-        let (writer, reports, places) = (self.writer.clone(), self.reports.clone(), self.bindings.clone());
+        let allotment = entry.allotment.clone();
+        let devices = self.state.devices.clone();
+        let writer = self.writer.clone();
+        let reports = self.reports.clone();
+        let places = self.bindings.clone();
         self.shutdown.spawn(async move {
             let permit = slot(permit, places).await;
             let outcome = writer.allot(&pod, &allotment, &devices).await;
@@ -200,7 +207,9 @@ impl Driver {
             Readiness::Failed(why) => self.give_up_devices(uid, &why),
             Readiness::Ready => {
                 entry.stage = Stage::Binding;
-                let (key, pod, node) = (entry.key.clone(), entry.pod.clone(), entry.node.clone());
+                let key = entry.key.clone();
+                let pod = entry.pod.clone();
+                let node = entry.node.clone();
                 self.write_binding(key, pod, node, None);
             }
         }
@@ -209,7 +218,8 @@ impl Driver {
     /// Puts the pod back in the queue of pods without a node.
     fn give_up_devices(&mut self, uid: &str, why: &str) {
         let Some(entry) = self.allotted.0.get(uid) else { return };
-        let (key, pod) = (entry.key.clone(), entry.pod.clone());
+        let key = entry.key.clone();
+        let pod = entry.pod.clone();
         self.give_back(&key, &pod);
         self.report_error(key, pod, format!("running PreBind plugin \"DynamicResources\": {why}"));
     }

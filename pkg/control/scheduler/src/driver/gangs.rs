@@ -170,7 +170,8 @@ impl Driver {
             self.tell_pod(key.clone(), pod.clone(), error.message(), Nominated::Unchanged);
             waiting.push((key, pod, error.wakes.on.and(Events::POD_GONE)));
         }
-        let (writer, reports) = (self.writer.clone(), self.reports.clone());
+        let writer = self.writer.clone();
+        let reports = self.reports.clone();
         self.shutdown.spawn(async move {
             let mut gone = true;
             for (pod, nomination) in &nominations {
@@ -228,7 +229,9 @@ impl Driver {
         if group.was_scheduled() || group.says(status, message) {
             return;
         }
-        let (writer, group, message) = (self.writer.clone(), group.clone(), message.to_owned());
+        let writer = self.writer.clone();
+        let group = group.clone();
+        let message = message.to_owned();
         self.shutdown.spawn(async move { writer.group_scheduled(&group, status, reason, &message).await });
     }
 }

@@ -53,7 +53,9 @@ impl Driver {
             return;
         }
         self.said.insert(key.clone(), message.clone());
-        let (writer, reports, wakes) = (self.writer.clone(), self.reports.clone(), error.wakes);
+        let writer = self.writer.clone();
+        let reports = self.reports.clone();
+        let wakes = error.wakes;
         self.shutdown.spawn(async move {
             if !writer.unschedulable(&pod, "Unschedulable", &message, nominated).await {
                 let _ = reports.send(Report::Unsaid { key: key.clone(), uid: pod.metadata.uid.clone() }).await;

@@ -194,7 +194,9 @@ impl Driver {
         permit: Option<OwnedSemaphorePermit>,
     ) {
         let places = self.bindings.clone();
-        let (writer, reports, uid) = (self.writer.clone(), self.reports.clone(), pod.metadata.uid.clone());
+        let writer = self.writer.clone();
+        let reports = self.reports.clone();
+        let uid = pod.metadata.uid.clone();
         let requests = writer.requests(&reservation);
         self.waiting.add(key.clone(), Waiter { pod, reservation, written: None }, Instant::now() + timeout);
         self.shutdown.spawn(async move {

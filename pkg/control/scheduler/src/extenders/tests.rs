@@ -21,7 +21,8 @@ struct Server {
 
 impl Server {
     fn start(answer: impl Into<String>, tls: Option<Arc<ServerConfig>>) -> Self {
-        let (listener, answer) = (TcpListener::bind("127.0.0.1:0").expect("a free port"), answer.into());
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let answer = answer.into();
         let port = listener.local_addr().expect("an address").port();
         let (sender, questions) = channel();
         std::thread::spawn(move || {
@@ -47,7 +48,8 @@ impl Server {
 /// Reads a request, and answers it. An answer that starts with a status line is sent as it is.
 fn exchange(stream: impl std::io::Read + std::io::Write, answer: &str) -> std::io::Result<(String, Value)> {
     let mut stream = BufReader::new(stream);
-    let (mut path, mut length) = (String::new(), 0);
+    let mut path = String::new();
+    let mut length = 0;
     loop {
         let mut line = String::new();
         stream.read_line(&mut line)?;
@@ -134,7 +136,8 @@ async fn filter(settings: &[String], pod: &Pod) -> Result<(String, String), Stri
 #[tokio::test]
 async fn nodes_are_filtered() {
     let cached = "filterVerb: filter, nodeCacheCapable: true";
-    let (good, long) = (r#"{ "NodeNames": ["a", "c"] }"#, format!("\"{}\"", "x".repeat(2 << 20)));
+    let good = r#"{ "NodeNames": ["a", "c"] }"#;
+    let long = format!("\"{}\"", "x".repeat(2 << 20));
     let lower =
         r#"{ "nodenames": ["b"], "failedNodes": { "a": "full" }, "failedAndUnresolvableNodes": { "c": "old" } }"#;
     let cases = [

@@ -81,7 +81,8 @@ impl Score for Allocated {
     }
 
     fn score(&self, _: NodeIndex, node: &NodeInfo) -> i64 {
-        let (mut sum, mut weights) = (0, 0);
+        let mut sum = 0;
+        let mut weights = 0;
         for asked in &self.asked {
             let has = asked.kind.amount(&node.allocatable);
             if has == 0 {
@@ -115,7 +116,8 @@ fn on_line(points: &[(i64, i64)], utilization: i64) -> i64 {
     match (above, points.last()) {
         (Some(0), _) => scaled(points[0].1),
         (Some(index), _) => {
-            let ((from, low), (to, high)) = (points[index - 1], points[index]);
+            let (from, low) = points[index - 1];
+            let (to, high) = points[index];
             scaled(low) + (scaled(high) - scaled(low)) * (utilization - from) / (to - from)
         }
         (None, last) => last.map_or(0, |(_, score)| scaled(*score)),
@@ -151,7 +153,8 @@ impl Score for Balanced {
 impl Asked {
     /// The share of the node's resource that would be requested; `None` if the node has none.
     fn share(&self, node: &NodeInfo) -> Option<f64> {
-        let (has, used) = (self.kind.amount(&node.allocatable), self.kind.amount(&node.requested) + self.amount);
+        let has = self.kind.amount(&node.allocatable);
+        let used = self.kind.amount(&node.requested) + self.amount;
         (has > 0).then(|| (used as f64 / has as f64).min(1.0))
     }
 }

@@ -33,7 +33,8 @@ impl Plugin for Fit {
     /// A node helps only if the pod fits there without others.
     fn may_help(&self, pod: &Pod, event: &Event, _: &Cluster) -> bool {
         let Subject::Node(node) = &event.subject else { return true };
-        let (asked, has) = (pod.requests(), Resources::of_list(&node.status.allocatable));
+        let asked = pod.requests();
+        let has = Resources::of_list(&node.status.allocatable);
         let other = |(name, amount): (&String, &i64)| {
             self.ignores(name) || self.1.has_class_for(name) || *amount <= has.other.get(name).copied().unwrap_or(0)
         };
@@ -73,7 +74,9 @@ struct FitFilter {
 
 impl Filter for FitFilter {
     fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
-        let (asked, has, used) = (&self.asked, &node.allocatable, &node.requested);
+        let asked = &self.asked;
+        let has = &node.allocatable;
+        let used = &node.requested;
         if node.pods.len() as i64 + 1 > has.pods {
             return Err(Reason::new("Too many pods"));
         }

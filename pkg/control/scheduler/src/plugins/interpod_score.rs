@@ -56,7 +56,8 @@ impl Score for Preferences {
     }
 
     fn normalize(&self, scores: &mut [i64], _: &[NodeIndex]) {
-        let (min, max) = (scores.iter().copied().min().unwrap_or(0), scores.iter().copied().max().unwrap_or(0));
+        let min = scores.iter().copied().min().unwrap_or(0);
+        let max = scores.iter().copied().max().unwrap_or(0);
         for score in scores {
             *score = if max > min { SCORE_MAX * (*score - min) / (max - min) } else { 0 };
         }

@@ -76,7 +76,8 @@ impl Score for SpreadScore {
 
     fn normalize(&self, scores: &mut [i64], nodes: &[NodeIndex]) {
         let counted = || nodes.iter().zip(scores.iter()).filter(|(node, _)| !self.ignored[**node]).map(|(_, s)| *s);
-        let (min, max) = (counted().min().unwrap_or(0), counted().max().unwrap_or(0));
+        let min = counted().min().unwrap_or(0);
+        let max = counted().max().unwrap_or(0);
         for (node, score) in nodes.iter().zip(scores) {
             *score = match (self.ignored[*node], max) {
                 (true, _) => 0,

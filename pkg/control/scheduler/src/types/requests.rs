@@ -16,7 +16,8 @@ impl Resources {
         for container in &spec.containers {
             running.add(&Self::of_container(container));
         }
-        let (mut sidecars, mut initializing) = (Self::default(), Self::default());
+        let mut sidecars = Self::default();
+        let mut initializing = Self::default();
         for container in &spec.init_containers {
             let mut step = Self::of_container(container);
             if container.restart_policy == "Always" {

@@ -107,7 +107,8 @@ impl Twins {
             self.set_node(random.node(number));
         }
         if random.chance(0.2) {
-            let (mut pod, node) = (random.pod(), random.one_of(&self.world.nodes)["metadata"]["name"].clone());
+            let mut pod = random.pod();
+            let node = random.one_of(&self.world.nodes)["metadata"]["name"].clone();
             let key = ObjectKey::new(text(&pod, "/metadata/namespace"), text(&pod, "/metadata/name"));
             self.cluster.nominated.insert(key, node.as_str().expect("a name"), decode(&pod));
             pod["spec"]["nodeName"] = node;
@@ -171,9 +172,11 @@ fn decisions_follow_the_documented_rules() {
         let mut twins = Twins::new(&mut random);
         let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &State::default()));
         for step in 0..8 {
-            let (pod, before) = (random.pod(), twins.world.pods.len());
+            let pod = random.pod();
+            let before = twins.world.pods.len();
             if let Err(difference) = twins.decide(&mut scheduler, pod) {
-                let (nodes, pods) = (&twins.world.nodes, &twins.world.pods);
+                let nodes = &twins.world.nodes;
+                let pods = &twins.world.pods;
                 let all: Vec<String> = nodes.iter().chain(pods).map(Value::to_string).collect();
                 panic!("DECISION_SEED={seed} step {step}: {difference}\ncluster:\n{}", all.join("\n"));
             }

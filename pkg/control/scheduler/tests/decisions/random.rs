@@ -183,7 +183,8 @@ impl Random {
         };
         let mut term = json!({"matchExpressions": self.some(2, expression)});
         if self.chance(0.1) {
-            let (operator, name) = (*self.one_of(&["In", "NotIn"]), format!("n{}", self.below(7)));
+            let operator = *self.one_of(&["In", "NotIn"]);
+            let name = format!("n{}", self.below(7));
             term["matchFields"] = json!([{"key": "metadata.name", "operator": operator, "values": [name]}]);
         }
         term

@@ -36,7 +36,8 @@ pub fn pods_on<'a>(world: &'a World, node: &'a Value) -> impl Iterator<Item = &'
 
 fn tolerates(pod: &Value, key: &str, value: &str, effect: &str) -> bool {
     list(pod, "/spec/tolerations").iter().any(|toleration| {
-        let (its_key, its_effect) = (text(toleration, "/key"), text(toleration, "/effect"));
+        let its_key = text(toleration, "/key");
+        let its_effect = text(toleration, "/effect");
         (its_key.is_empty() || its_key == key)
             && (its_effect.is_empty() || its_effect == effect)
             && (text(toleration, "/operator") == "Exists" || text(toleration, "/value") == value)
@@ -75,7 +76,8 @@ pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 
 /// Without conditions, a term matches no node.
 pub fn node_term_matches(term: &Value, node: &Value) -> bool {
-    let (labels, fields) = (list(term, "/matchExpressions"), list(term, "/matchFields"));
+    let labels = list(term, "/matchExpressions");
+    let fields = list(term, "/matchFields");
     let name = node["metadata"]["name"].as_str();
     !(labels.is_empty() && fields.is_empty())
         && labels.iter().all(|expression| holds(expression, label(node, text(expression, "/key"))))
@@ -116,7 +118,8 @@ fn amount(list: &Value, name: &str, if_missing: i64) -> i64 {
 /// Sidecars that have started by then count for both.
 pub fn requested(pod: &Value, name: &str, if_missing: i64) -> i64 {
     let of = |container: &Value| amount(&container["resources"]["requests"], name, if_missing);
-    let (mut sidecars, mut most) = (0, 0);
+    let mut sidecars = 0;
+    let mut most = 0;
     for container in list(pod, "/spec/initContainers") {
         most = most.max(sidecars + of(container));
         if container["restartPolicy"] == "Always" {
@@ -133,7 +136,8 @@ pub fn allocatable(node: &Value, name: &str) -> i64 {
 
 fn resources_suffice(world: &World, pod: &Value, node: &Value) -> bool {
     let fits = |name: &&str| {
-        let (own, others) = (requested(pod, name, 0), pods_on(world, node).map(|other| requested(other, name, 0)));
+        let own = requested(pod, name, 0);
+        let others = pods_on(world, node).map(|other| requested(other, name, 0));
         own == 0 || own + others.sum::<i64>() <= allocatable(node, name)
     };
     ["cpu", "memory", "example.com/gpu"].iter().all(fits)
@@ -198,7 +202,8 @@ pub fn required<'a>(pod: &'a Value, kind: &str) -> &'a [Value] {
 
 /// Whether a term of `owner` is about `other`.
 pub fn term_matches(world: &World, owner: &Value, term: &Value, other: &Value) -> bool {
-    let (names, selector) = (list(term, "/namespaces"), &term["namespaceSelector"]);
+    let names = list(term, "/namespaces");
+    let selector = &term["namespaceSelector"];
     let namespace = &other["metadata"]["namespace"];
     let selected = || world.namespaces.iter().any(|n| n["metadata"]["name"] == *namespace && selects(selector, n));
     let is_own = names.is_empty() && selector.is_null() && *namespace == owner["metadata"]["namespace"];
@@ -207,7 +212,8 @@ pub fn term_matches(world: &World, owner: &Value, term: &Value, other: &Value) -
 
 /// Whether two nodes are in the same domain of a term.
 pub fn are_together(world: &World, term: &Value, node: &Value, other: &Value) -> bool {
-    let (key, name) = (text(term, "/topologyKey"), &other["spec"]["nodeName"]);
+    let key = text(term, "/topologyKey");
+    let name = &other["spec"]["nodeName"];
     let other = world.nodes.iter().find(|node| node["metadata"]["name"] == *name);
     label(node, key).is_some_and(|value| other.and_then(|other| label(other, key)) == Some(value))
 }

@@ -38,7 +38,8 @@ fn to_hundred(scores: Vec<i64>) -> Vec<i64> {
 
 /// Scales scores so that the lowest becomes 0 and the highest 100.
 fn between_extremes(scores: &[i64]) -> Vec<i64> {
-    let (least, most) = (scores.iter().min().copied().unwrap_or(0), scores.iter().max().copied().unwrap_or(0));
+    let least = scores.iter().min().copied().unwrap_or(0);
+    let most = scores.iter().max().copied().unwrap_or(0);
     scores.iter().map(|score| if most == least { 0 } else { (score - least) * 100 / (most - least) }).collect()
 }
 
@@ -77,7 +78,8 @@ fn images(world: &World, pod: &Value, node: &Value) -> i64 {
         let having = world.nodes.iter().filter(|node| size(node, name).is_some()).count() as i64;
         size(node, name).unwrap_or(0) * having / world.nodes.len() as i64
     };
-    let (least, most) = (23 << 20, (1000 << 20) * names.len() as i64);
+    let least = 23 << 20;
+    let most = (1000 << 20) * names.len() as i64;
     (names.iter().map(weighted).sum::<i64>().clamp(least, most) - least) * 100 / (most - least)
 }
 
@@ -138,7 +140,8 @@ fn spread(world: &World, pod: &Value, feasible: &[&Value]) -> Vec<i64> {
     };
     let scores: Vec<Option<i64>> = feasible.iter().map(|node| has_keys(node).then(|| raw(node))).collect();
     let known = || scores.iter().flatten().copied();
-    let (least, most) = (known().min().unwrap_or(0), known().max().unwrap_or(0));
+    let least = known().min().unwrap_or(0);
+    let most = known().max().unwrap_or(0);
     let scaled = |score: &Option<i64>| match score {
         None => 0,
         Some(_) if most == 0 => 100,

@@ -140,7 +140,8 @@ impl Kinds {
 
     /// Follows what is defined now. Returns `None` if the API is not installed.
     pub fn refresh(&mut self) -> Option<Snapshot> {
-        let (informers, pending) = (&self.informers, &self.pending);
+        let informers = &self.informers;
+        let pending = &self.pending;
         self.classes.refresh(informers, pending);
         let Some(definition) = self.classes.definition() else {
             self.others = None;

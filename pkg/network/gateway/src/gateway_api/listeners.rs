@@ -145,7 +145,8 @@ fn certificates(
     if spec.tls.certificate_refs.is_empty() {
         return (Vec::new(), Some(Fault::new(REASON, "tls.certificateRefs is empty")));
     }
-    let (mut certificates, mut invalid) = (Vec::new(), None);
+    let mut certificates = Vec::new();
+    let mut invalid = None;
     for reference in &spec.tls.certificate_refs {
         let found = grants
             .resolve(("Gateway", namespace), reference, "Secret", REASON)
@@ -164,7 +165,8 @@ fn route_kinds(listener: &Listener) -> (Vec<RouteKind>, Option<Fault>) {
     if wanted.is_empty() {
         return (RouteKind::ALL.to_vec(), None);
     }
-    let (mut kinds, mut fault) = (Vec::new(), None);
+    let mut kinds = Vec::new();
+    let mut fault = None;
     for named in wanted {
         let is_ours = named.group.as_deref().is_none_or(|group| group == GROUP);
         match RouteKind::ALL.into_iter().find(|kind| is_ours && kind.name() == named.kind) {
@@ -179,7 +181,8 @@ fn route_kinds(listener: &Listener) -> (Vec<RouteKind>, Option<Fault>) {
 pub fn do_hosts_meet(a: &str, b: &str) -> bool {
     // `*.example.com` includes `*.a.example.com`, but not `example.com`.
     let includes = |wildcard: &str, host: &str| wildcard.strip_prefix('*').is_some_and(|end| host.ends_with(end));
-    let (a, b) = (a.to_ascii_lowercase(), b.to_ascii_lowercase());
+    let a = a.to_ascii_lowercase();
+    let b = b.to_ascii_lowercase();
     a.is_empty() || b.is_empty() || a == b || includes(&a, &b) || includes(&b, &a)
 }
 

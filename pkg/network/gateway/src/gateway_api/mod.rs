@@ -71,7 +71,8 @@ pub struct GatewayApi {
 impl GatewayApi {
     pub fn new(config: Config, pending: &Arc<Pending>, patches: watch::Sender<Patches>) -> Self {
         let Config { informers, node, has_pool, virtual_address, .. } = config;
-        let (kinds, pending) = (kinds::Kinds::new(&informers, pending), pending.clone());
+        let kinds = kinds::Kinds::new(&informers, pending);
+        let pending = pending.clone();
         Self {
             informers,
             pending,

@@ -68,7 +68,8 @@ impl<'a> Plan<'a> {
         }
         let mut sorted: Vec<_> = snapshot.routes.iter().collect();
         sorted.sort_by_key(|(kind, route)| (route.metadata.creation_order(), *kind));
-        let (mut routes, mut attachments) = (Vec::new(), Attachments::default());
+        let mut routes = Vec::new();
+        let mut attachments = Attachments::default();
         for (index, (kind, route)) in sorted.into_iter().enumerate() {
             let has_parent = route.spec.parent_refs.iter().any(|parent| gateways.contains_key(&parent.gateway(route)));
             if !has_parent {
@@ -143,7 +144,8 @@ impl PlannedRoute<'_> {
                     let place = routes.partition_point(|other| other.conditions.precedence() >= precedence);
                     let prefix = wanted.path.trim_end_matches('/').len();
                     let conditions = wanted.conditions.clone();
-                    let (rule, metrics) = (rule.clone(), metrics.clone());
+                    let rule = rule.clone();
+                    let metrics = metrics.clone();
                     routes.insert(place, rule::Route { conditions, prefix, rule, metrics });
                 }
             }

@@ -221,7 +221,8 @@ fn compile_match(spec: &RouteMatch) -> Result<CompiledMatch, Unsupported> {
     for parameter in &spec.query_params {
         conditions.query.push((parameter.name.clone(), exact("query matches", parameter)?.to_owned()));
     }
-    let (mut path, mut is_exact) = ("/".to_owned(), false);
+    let mut path = "/".to_owned();
+    let mut is_exact = false;
     if let Some(wanted) = &spec.path {
         is_exact = wanted.kind.as_deref() == Some("Exact");
         if !is_exact && !matches!(wanted.kind.as_deref(), None | Some("PathPrefix")) {

@@ -100,7 +100,8 @@ impl GatewayNodes<'_> {
 pub fn find_changes(snapshot: &Snapshot, plan: &Plan<'_>, place: &GatewayNodes<'_>, now: &str) -> Vec<StatusPatch> {
     let mut patches = class_changes(snapshot, now);
     for own in plan.gateways.values() {
-        let (metadata, old) = (&own.gateway.metadata, &own.gateway.status);
+        let metadata = &own.gateway.metadata;
+        let old = &own.gateway.status;
         let status = gateway_status(own, place, now);
         if status != *old {
             let GatewayStatus { addresses, conditions, listeners } = status;
@@ -135,8 +136,10 @@ fn class_changes(snapshot: &Snapshot, now: &str) -> Vec<StatusPatch> {
 }
 
 fn gateway_status(own: &OwnGateway<'_>, place: &GatewayNodes<'_>, now: &str) -> GatewayStatus {
-    let (generation, old) = (own.gateway.metadata.generation, &own.gateway.status);
-    let (mut accepted, mut programmed) = (0, 0);
+    let generation = own.gateway.metadata.generation;
+    let old = &own.gateway.status;
+    let mut accepted = 0;
+    let mut programmed = 0;
     let mut listeners = Vec::new();
     for listener in &own.listeners {
         let known = old.listeners.iter().find(|status| status.name == listener.spec.name);
@@ -202,7 +205,8 @@ fn listener_conditions(listener: &ListenerState<'_>, fault: Option<&Fault>, is_p
 }
 
 fn route_change(planned: &PlannedRoute<'_>, now: &str) -> Option<StatusPatch> {
-    let (metadata, old) = (&planned.route.metadata, &planned.route.status.parents);
+    let metadata = &planned.route.metadata;
+    let old = &planned.route.status.parents;
     let find = |reference| planned.parents.iter().find(|parent| parent.reference == reference);
     let update = |reference, conditions: &[Condition]| {
         let parent = find(reference)?;

@@ -32,7 +32,8 @@ impl Proxy {
         let Asked { name, origin, .. } = *asked;
         guard.check_client(origin)?;
         if !origin.is_tls && guard.plain_http == PlainHttp::Redirected {
-            let (status, scheme) = (StatusCode::PERMANENT_REDIRECT, Some("https".to_owned()));
+            let status = StatusCode::PERMANENT_REDIRECT;
+            let scheme = Some("https".to_owned());
             let redirect = Redirect { status, scheme, host: None, port: None, path: None };
             return redirected(status, redirect.location(name, &request.uri, 0, origin)).map(ControlFlow::Break);
         }

@@ -115,7 +115,8 @@ impl Api {
 
     async fn answer(&self, request: Request<Body>) -> Response<StreamBody<Chunks>> {
         let (head, body) = request.into_parts();
-        let (path, query) = (head.uri.path().to_owned(), head.uri.query().unwrap_or_default());
+        let path = head.uri.path().to_owned();
+        let query = head.uri.query().unwrap_or_default();
         let selected = query.split('&').find_map(|part| part.strip_prefix("fieldSelector=metadata.name%3D"));
         let selected = selected.map(|name| format!("/{name}"));
         let mut status = StatusCode::OK;
@@ -129,7 +130,8 @@ impl Api {
             } else {
                 self.apply(&path, body);
             }
-            let (code, reason) = (status.as_u16(), status.as_str());
+            let code = status.as_u16();
+            let reason = status.as_str();
             let text = json!({ "kind": "Status", "metadata": {}, "code": code, "reason": reason, "message": reason });
             once(&if status.is_success() { json!({ "metadata": {} }) } else { text })
         } else if query.contains("watch=") {
@@ -173,7 +175,8 @@ impl Api {
         let next: usize = since.parse().unwrap();
         let start = (self.clone(), self.revision.subscribe(), next);
         let events = stream::unfold(start, move |(api, mut revisions, next)| {
-            let (path, selected) = (path.clone(), selected.clone());
+            let path = path.clone();
+            let selected = selected.clone();
             async move {
                 revisions.wait_for(|revision| *revision > next).await.ok()?;
                 let (collection, event) = api.state.lock().events[next].clone();

@@ -30,7 +30,8 @@ async fn a_chunked_body_of_a_get_request_arrives() {
 
 #[tokio::test]
 async fn a_body_above_the_limit_gets_413_with_and_without_a_length() {
-    let (gateway, silent) = (Gateway::start(), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let gateway = Gateway::start();
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let backend = Backend::default();
     backend.set(Endpoints { addresses: vec![silent.local_addr().unwrap()], ..Endpoints::default() });
     let limits = Limits { body_size: Some(6), ..Limits::default() };

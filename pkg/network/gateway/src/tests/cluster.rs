@@ -51,8 +51,10 @@ async fn wait_for(gateway: SocketAddr, status: StatusCode, server: &str) {
 
 #[tokio::test]
 async fn an_ingress_leads_to_the_endpoints_of_its_service() {
-    let (api, shutdown) = (Api::new(), Shutdown::new());
-    let ((_http, http), (_https, https)) = (closed_port(), closed_port());
+    let api = Api::new();
+    let shutdown = Shutdown::new();
+    let (_http, http) = closed_port();
+    let (_https, https) = closed_port();
     let informers = Informers::new(api.client(), shutdown.clone());
     let ports = IngressPorts { http: http.port(), https: https.port() };
     let running = shutdown.spawn(crate::serve(super::config(informers, false), ports, shutdown.clone()));

@@ -152,7 +152,8 @@ async fn endpoints_take_turns_and_replace_each_other() {
 
 #[tokio::test]
 async fn a_backend_with_http_1_0_does_not_slow_clients_down() {
-    let (gateway, old) = (Gateway::start(), TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap());
+    let gateway = Gateway::start();
+    let old = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     gateway.route_to(&[old.local_addr().unwrap()], Protocol::Http1);
     let serving = async {
         let mut stream = old.accept().await.unwrap().0;
@@ -241,7 +242,8 @@ async fn a_certificate_is_exchanged_under_load() {
     let gateway = Gateway::start();
     gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
     let authority = Authority::generate("test").unwrap();
-    let ((old, old_der), (new, new_der)) = (secret(&authority, "1"), secret(&authority, "2"));
+    let (old, old_der) = secret(&authority, "1");
+    let (new, new_der) = secret(&authority, "2");
     let hosts = [("web.example".to_owned(), ObjectKey::new("default", "web"))];
     let set = |secret: &Arc<Secret>| gateway.set_certificates(&hosts, |_| Some(secret.clone()));
     set(&old);
@@ -249,8 +251,11 @@ async fn a_certificate_is_exchanged_under_load() {
     let started = Arc::new(Barrier::new(CLIENTS + 1));
     let clients: Vec<_> = (0..CLIENTS)
         .map(|_| {
-            let (address, trust, started) = (gateway.https, trust.clone(), started.clone());
-            let (old, new) = (old_der.clone(), new_der.clone());
+            let address = gateway.https;
+            let trust = trust.clone();
+            let started = started.clone();
+            let old = old_der.clone();
+            let new = new_der.clone();
             tokio::spawn(async move {
                 // One connection lasts through the exchange; the others begin before, during and after it.
                 let mut lasting = servers::connect_http1(address, trust.clone()).await;

@@ -60,7 +60,9 @@ impl Gateway {
 
     pub fn behind(proxies: crate::TrustedProxies) -> Self {
         let bind = || Listener::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let (http, https, shutdown) = (bind(), bind(), Shutdown::new());
+        let http = bind();
+        let https = bind();
+        let shutdown = Shutdown::new();
         let [http_address, https_address] = [&http, &https].map(|listener| listener.0.local_addr().unwrap());
         let peers = Peers::default();
         let proxy = Arc::new(Proxy::new(peers.clone(), Arc::default(), proxies, shutdown.clone()));

@@ -29,7 +29,8 @@ struct Machine {
 impl Machine {
     fn new(node: &Space, number: usize, addresses: &[String]) -> Self {
         let space = Space::new(&number.to_string());
-        let (mut of_node, mut own) = (String::new(), String::new());
+        let mut of_node = String::new();
+        let mut own = String::new();
         for address in addresses {
             of_node += &format!("route add {address} dev to-{number}\n");
             own += &format!("addr add {address} dev eth0\n");
@@ -133,7 +134,8 @@ fn real_packets_pass_where_the_specification_allows_them() {
     let mut random = TestRunner::default();
     for sample in 0..SAMPLES {
         let steps = prop::collection::vec(step(), 8..16).new_tree(&mut random).expect("steps").current();
-        let (mut world, mut state) = (World::default(), State::new(&Family::BOTH, NODE, &[]));
+        let mut world = World::default();
+        let mut state = State::new(&Family::BOTH, NODE, &[]);
         let namespaces = ["one", "two", "three"].map(|name| Step::Namespace(name.to_owned(), json!({})));
         for step in namespaces.into_iter().chain(steps) {
             change(&mut world, &mut state, step);

@@ -118,7 +118,8 @@ impl Drivers {
 
     /// The health of a device for the container's status.
     pub fn health_of(&self, driver: &str, device: &Device) -> ResourceHealth {
-        let (all, now) = (self.by_name.lock(), Instant::now());
+        let all = self.by_name.lock();
+        let now = Instant::now();
         let mut plugins = all.get(driver).into_iter().flatten().rev();
         let report = plugins.find_map(|plugin| plugin.reports.lock().of(&device.pool, &device.name, now));
         let (health, message) = report.unwrap_or(("Unknown", None));

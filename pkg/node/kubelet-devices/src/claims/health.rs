@@ -89,7 +89,8 @@ mod tests {
                 message: message.into(),
             }],
         };
-        let (mut reports, start) = (Reports::default(), Instant::now());
+        let mut reports = Reports::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(reports.add(report("a", HealthStatus::Healthy, 0, ""), start));
         assert!(!reports.add(report("a", HealthStatus::Healthy, -1, ""), start));

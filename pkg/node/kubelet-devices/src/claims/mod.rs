@@ -188,7 +188,8 @@ impl Claims {
                 pool_name: device.pool.clone(),
                 device_name: device.name.clone(),
             });
-            let (claim_name, claim_namespace) = (wanted.claim.clone(), pod.namespace().to_owned());
+            let claim_name = wanted.claim.clone();
+            let claim_namespace = pod.namespace().to_owned();
             Some(DynamicResource { claim_name, claim_namespace, claim_resources: claim_resources.collect() })
         };
         names::of_container(pod, container).unwrap_or_default().into_iter().filter_map(listed).collect()

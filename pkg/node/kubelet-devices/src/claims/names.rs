@@ -82,7 +82,8 @@ pub fn check(pod: &Pod, claim: &ResourceClaim, wanted: &OfPod) -> Result<(), Cla
         return Ok(());
     }
     let uid = claim.metadata.uid.as_deref().unwrap_or_default();
-    let (pod, claim) = (format!("{} ({})", pod.name(), pod.uid()), format!("{} ({uid})", wanted.name));
+    let pod = format!("{} ({})", pod.name(), pod.uid());
+    let claim = format!("{} ({uid})", wanted.name);
     Err(ClaimError::NotReserved { pod, claim })
 }
 

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn a_driver_has_time_to_come_back() {
-        let (mut absent, start) = (Absent::default(), Instant::now());
+        let mut absent = Absent::default();
+        let start = Instant::now();
         let presence = |a, b| vec![("a".to_owned(), a), ("b".to_owned(), b)];
         absent.update(presence(false, true), start);
         let later = start + DELAY;

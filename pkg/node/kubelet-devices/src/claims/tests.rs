@@ -119,7 +119,8 @@ fn open(folder: &Path, client: &client::Client) -> Claims {
 }
 
 fn serve(folder: &Path) -> (Driver, tokio_util::task::AbortOnDropHandle<std::io::Error>) {
-    let (driver, listener) = (Driver::default(), UnixListener::bind(folder.join("dra.sock")).expect("a socket"));
+    let driver = Driver::default();
+    let listener = UnixListener::bind(folder.join("dra.sock")).expect("a socket");
     let serving = tokio::spawn(device_plugin::serve(listener, DraPluginServer::new(driver.clone())));
     (driver, tokio_util::task::AbortOnDropHandle::new(serving))
 }
@@ -129,7 +130,8 @@ async fn devices_are_prepared_once_kept_over_a_restart_and_released() {
     let folder = tempfile::tempdir().expect("a folder");
     let (driver, _serving) = serve(folder.path());
     let client = server(&[("x", || allocated(DRIVER)), ("y", || allocated(DRIVER))]);
-    let (one, two) = (pod("one", &["x", "y"]), pod("two", &["x"]));
+    let one = pod("one", &["x", "y"]);
+    let two = pod("two", &["x"]);
 
     let claims = open(folder.path(), &client);
     assert!(!claims.knows(&one) && claims.knows(&pod("none", &[])));
@@ -186,7 +188,8 @@ async fn pods_are_told_why_their_devices_are_not_ready() {
 async fn devices_with_one_name_have_one_health() {
     let folder = tempfile::tempdir().expect("a folder");
     let _serving = serve(folder.path());
-    let (claims, pod) = (open(folder.path(), &server(&[("twins", || allocated(DRIVER))])), pod("one", &["twins"]));
+    let claims = open(folder.path(), &server(&[("twins", || allocated(DRIVER))]));
+    let pod = pod("one", &["twins"]);
     claims.prepare(&pod, None).await.expect("prepared");
     assert_eq!(claims.health(&pod, &pod.containers()[0])[0].resources.as_ref().map(Vec::len), Some(1));
 }

@@ -115,7 +115,8 @@ impl Devices {
 
     /// The health of the devices that a container has.
     pub fn health(&self, pod: &str, container: &str) -> Vec<ResourceStatus> {
-        let (book, plugins) = (self.book.lock(), self.plugins.lock());
+        let book = self.book.lock();
+        let plugins = self.plugins.lock();
         let of = |(resource, given): (&String, &Given)| {
             let health = |id: &String| match book.is_healthy(resource, id) {
                 Some(true) => "Healthy",

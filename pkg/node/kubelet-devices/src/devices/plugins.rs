@@ -61,7 +61,8 @@ struct Desk {
 
 /// Returns why a registration is not accepted, in upstream's words.
 fn find_fault(request: &RegisterRequest) -> Option<String> {
-    let (version, resource) = (&request.version, &request.resource_name);
+    let version = &request.version;
+    let resource = &request.resource_name;
     if version != VERSION {
         return Some(format!(
             "requested API version {version:?} is not supported by kubelet. Supported version is [{VERSION:?}]"

@@ -178,7 +178,9 @@ pub async fn supervise(options: &Options, shutdown: &Shutdown) -> Result<Remote,
     let remote = Remote::new(&options.endpoint())
         .map_err(|e| Error::NotReady { reason: e.to_string(), log: options.root.join("containerd.log") })?;
     let mut process = start_or_adopt(options, &remote).await?;
-    let (options, stop, watched) = (options.clone(), shutdown.clone(), remote.clone());
+    let options = options.clone();
+    let stop = shutdown.clone();
+    let watched = remote.clone();
     shutdown.spawn(async move {
         while stop.race(process.ended()).await.is_some() {
             tracing::error!("containerd exited; restarting it");

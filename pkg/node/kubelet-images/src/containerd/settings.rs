@@ -71,7 +71,8 @@ pub fn config_toml(options: &Options, runc: &Path, machine: &Machine) -> Result<
         merge(&mut all, drop_in);
     }
     let chosen = |key| at(&all, &["plugins", CRI, "containerd", key]).and_then(Value::as_str).unwrap_or_default();
-    let (runtime, snapshotter) = (chosen("default_runtime_name"), chosen("snapshotter"));
+    let runtime = chosen("default_runtime_name");
+    let snapshotter = chosen("snapshotter");
     if at(&all, &["plugins", CRI, "containerd", "runtimes", runtime]).is_none() {
         return Err(Error::UnknownRuntime(runtime.to_owned()));
     }
@@ -222,7 +223,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let machine =
             Machine { may_lower_oom_score: true, systemd_cgroups: false, snapshotter: "overlayfs", apparmor: false };
-        let (drop_in_dir, default_runtime) = (Some(folder.path().to_owned()), Some("kata".to_owned()));
+        let drop_in_dir = Some(folder.path().to_owned());
+        let default_runtime = Some("kata".to_owned());
         let options = Options { drop_in_dir, default_runtime, ..Options::below(Path::new("/data")) };
         let with = |text: &str| {
             fs::write(folder.path().join("10.toml"), text).expect("written");

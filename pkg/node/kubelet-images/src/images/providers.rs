@@ -115,7 +115,8 @@ impl CredentialProviders {
 
     /// The logins for an image, most specific first, and the failures of providers.
     pub(super) async fn credentials(&self, image: &str) -> (Vec<Credential>, Vec<String>) {
-        let (mut found, mut failures) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut failures = Vec::new();
         let image = full_name(image);
         let is_asked = |one: &&Provider| one.settings.match_images.iter().any(|name| matches_registry(name, &image));
         for provider in self.0.iter().filter(is_asked) {
@@ -147,7 +148,8 @@ enum ProviderCallError {
 impl Provider {
     async fn logins(&self, image: &str) -> Result<Logins, ProviderCallError> {
         let keys = [("Image", image), ("Registry", split_registry(image).0), ("Global", "")];
-        let (mut cache, now) = (self.cache.lock().await, Instant::now());
+        let mut cache = self.cache.lock().await;
+        let now = Instant::now();
         cache.retain(|_, (until, _)| *until > now);
         if let Some((_, logins)) = keys.iter().find_map(|(_, key)| cache.get(*key)) {
             return Ok(logins.clone());
@@ -199,7 +201,8 @@ mod tests {
     #[tokio::test]
     async fn a_provider_runs_once_for_its_registry() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (config, calls) = (folder.path().join("config.yaml"), folder.path().join("calls"));
+        let config = folder.path().join("config.yaml");
+        let calls = folder.path().join("calls");
         let response = r#"{"kind": "CredentialProviderResponse", "cacheKeyType": "Registry",
             "auth": {"*.dkr.ecr.*.example": {"username": "AWS", "password": "p"}}}"#;
         let provider = serde_json::json!({

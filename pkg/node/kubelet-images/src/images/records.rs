@@ -200,7 +200,8 @@ mod tests {
             records.allow(&image("app", "id"), &[login("s", "rotated")])
                 && records.allow(&image("app", "id"), &[login("t", "right")])
         );
-        let (right, wrong) = (login("t", "right").login_proof(), login("s", "wrong").login_proof());
+        let right = login("t", "right").login_proof();
+        let wrong = login("s", "wrong").login_proof();
         assert_eq!(records.allow_peer(&image("app", "id"), &format!("{wrong},{right}")), Some(Some(right)));
         assert_eq!(records.allow_peer(&image("app", "id"), &format!("secret:s,{wrong}")), None);
         records.pulled("id", None);

@@ -19,7 +19,9 @@ impl Images {
         let Some(proof) = self.records.allow_peer(&found, proofs) else { return Ok(None) };
         let Some(target) = containerd.image(&name).await? else { return Ok(None) };
         let Some(digest) = digest else {
-            let (media_type, digest, size) = (target.media_type, target.digest, target.size);
+            let media_type = target.media_type;
+            let digest = target.digest;
+            let size = target.size;
             return Ok(Some(Offer::Image(Offered { media_type, digest, size, proof })));
         };
         let open = async |digest: String| match containerd.has_blob(&digest).await? {

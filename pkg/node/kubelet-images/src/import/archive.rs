@@ -115,7 +115,9 @@ impl Archive {
         use sha2::{Digest as _, Sha256};
         let (offset, size) = self.place(name)?;
         let mut reader = self.reader(offset)?.take(size);
-        let (mut hash, mut buffer, mut first) = (Sha256::new(), vec![0u8; 1 << 16], None);
+        let mut hash = Sha256::new();
+        let mut buffer = vec![0u8; 1 << 16];
+        let mut first = None;
         loop {
             let count = reader.read(&mut buffer).map_err(io_error("reading the archive"))?;
             let Some(chunk) = buffer.get(..count).filter(|c| !c.is_empty()) else { break };

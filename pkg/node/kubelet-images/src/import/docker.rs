@@ -38,7 +38,8 @@ fn read_one(archive: &Archive, entry: &Entry, contents: &mut Contents) -> Result
     let config_digest = digest(&config);
     let config_size = config.len();
     contents.parts.push(leaf(&config_digest, Source::memory(config)));
-    let (mut layers, mut digests) = (Vec::new(), Vec::new());
+    let mut layers = Vec::new();
+    let mut digests = Vec::new();
     for path in &entry.layers {
         let (digest, gzip) = archive.hash(path)?;
         let suffix = if gzip { "+gzip" } else { "" };

@@ -163,7 +163,8 @@ fn stamp(path: &Path) -> io::Result<Record> {
         return Err(io::Error::other(format!("its name does not end in {} or .txt", ENDINGS.join(", "))));
     }
     let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (modified_seconds, modified_nanos) = (modified.as_secs(), modified.subsec_nanos());
+    let modified_seconds = modified.as_secs();
+    let modified_nanos = modified.subsec_nanos();
     Ok(Record { size: metadata.len(), modified_seconds, modified_nanos, names: Vec::new() })
 }
 

@@ -78,7 +78,8 @@ pub(crate) struct Peer {
 pub(crate) async fn offers(peers: &Peers, name: &str, proofs: &str) -> BoxStream<'static, (Peer, Offered)> {
     let mut tls = (*peers.tls).clone();
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let (tls, mut addresses) = (TlsConnector::from(Arc::new(tls)), (peers.find)().await);
+    let tls = TlsConnector::from(Arc::new(tls));
+    let mut addresses = (peers.find)().await;
     addresses.shuffle(&mut rand::rng());
     let peer = |address| Peer { address, name: name.to_owned(), proofs: proofs.to_owned(), tls: tls.clone() };
     let all: Vec<Peer> = addresses.into_iter().map(peer).collect();
@@ -100,7 +101,8 @@ impl Peer {
             self.get(Some(&digest)).await.map_err(|error| Error::Peer(error.to_string()))
         };
         let part = |tree::Blob { descriptor, document, references }| {
-            let (peer, digest) = (self.clone(), descriptor.digest.clone());
+            let peer = self.clone();
+            let digest = descriptor.digest.clone();
             let opening =
                 async move { peer.get(Some(&digest)).await?.ok_or_else(|| io::Error::other("the node lacks it")) };
             let later =

@@ -44,7 +44,8 @@ where
     if top.get("config").is_some() {
         return of_manifest(target, bytes, &top);
     }
-    let (mut all, mut references) = (Vec::new(), BTreeMap::new());
+    let mut all = Vec::new();
+    let mut references = BTreeMap::new();
     let is_for_here = |(_, entry): &(usize, &Value)| {
         let platform = &entry["platform"];
         platform.is_null()
@@ -102,7 +103,8 @@ mod tests {
         let index = json!({"manifests": [entry("sha256:other", "s390x"), own]}).to_string();
         let target = Descriptor { media_type: String::new(), digest: digest(index.as_bytes()), size: 0 };
         let walk = |served: String| {
-            let (index, top) = (index.clone(), target.digest.clone());
+            let index = index.clone();
+            let top = target.digest.clone();
             blobs(target.clone(), move |wanted| {
                 let text = if wanted == top { &index } else { &served };
                 std::future::ready(Ok(Some(Source::memory(text.clone().into_bytes()).chunks)))

@@ -86,7 +86,8 @@ async fn label(
 /// Edits the list of drivers in the CSINode, creating it if needed.
 async fn change(host: &CsiHost, edit: impl Fn(&mut Vec<CSINodeDriver>)) -> Result<(), kube::Error> {
     let Some(client) = &host.client else { return Ok(()) };
-    let (all, name): (Api<CSINode>, _) = (Api::all(client.clone()), &host.node_name);
+    let all: Api<CSINode> = Api::all(client.clone());
+    let name = &host.node_name;
     let mut tries = 0;
     loop {
         let found = all.get_opt(name).await?;

@@ -23,7 +23,8 @@ impl Link {
         if at == to {
             return None;
         }
-        let (folder, usual) = (to.display(), at.display());
+        let folder = to.display();
+        let usual = at.display();
         match make(at, to) {
             Ok(true) => return Some(Self { at: at.to_owned(), to: to.to_owned() }),
             Ok(false) => {
@@ -98,7 +99,8 @@ mod tests {
     #[test]
     fn a_link_takes_no_place_of_others_and_goes_with_the_kubelet() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (at, to) = (folder.path().join("usual"), folder.path().join("own"));
+        let at = folder.path().join("usual");
+        let to = folder.path().join("own");
         std::fs::create_dir(&to).expect("made");
         let leads = || std::fs::read_link(&at).ok();
 

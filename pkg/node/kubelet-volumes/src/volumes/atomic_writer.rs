@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn what_was_interrupted_is_finished() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (at, both) = (folder.path(), files(&[("a", "1"), ("b", "2")]));
+        let at = folder.path();
+        let both = files(&[("a", "1"), ("b", "2")]);
         // A file and a folder with the same name.
         write(at, &files(&[("a", "1"), ("a/b", "2")]), None).expect_err("it cannot be both");
         assert!(!is_whole(at) && fs::read_dir(at).expect("a list").next().is_none(), "something is left behind");

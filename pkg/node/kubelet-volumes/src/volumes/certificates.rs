@@ -93,7 +93,8 @@ impl Held {
             "Denied" => ("Denied", "denied", "was denied"),
             _ => ("Failed", "failed", "failed"),
         };
-        let (why, message) = (&end.reason, &end.message);
+        let why = &end.reason;
+        let message = &end.message;
         self.refused =
             Some(format!("PodCertificateRequest was permanently {what}: reason={why:?} message={message:?}"));
         let name = asked.name;
@@ -171,7 +172,8 @@ impl Certificates {
         place: ProjectedSource<'_>,
         source: &PodCertificateProjection,
     ) -> Result<(Bundle, Timestamp), VolumeError> {
-        let (pod, now) = (context.pod, Timestamp::now());
+        let pod = context.pod;
+        let now = Timestamp::now();
         let key = format!("{}/{}/{}", pod.uid(), place.volume, place.source);
         let mut held = self.held.lock().get(&key).cloned().unwrap_or_default();
         let mut told = Vec::new();

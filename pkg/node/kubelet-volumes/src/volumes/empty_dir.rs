@@ -186,8 +186,8 @@ mod tests {
             let pod = serde_json::from_value(pod).expect("a pod");
             Medium::of(&source, &pod).map_err(|error| error.to_string())
         };
-        let (small, both) =
-            (json!({"hugepages-2Mi": "4Mi"}), json!({"hugepages-2Mi": "4Mi", "hugepages-1Gi": "1Gi", "cpu": "1"}));
+        let small = json!({"hugepages-2Mi": "4Mi"});
+        let both = json!({"hugepages-2Mi": "4Mi", "hugepages-1Gi": "1Gi", "cpu": "1"});
         assert_eq!(medium("", json!({})), Ok(Medium::Disk));
         assert_eq!(medium("HugePages", small), Ok(Medium::HugePages(2 << 20)));
         assert_eq!(medium("HugePages-1Gi", both.clone()), Ok(Medium::HugePages(1 << 30)));

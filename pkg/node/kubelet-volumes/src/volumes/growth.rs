@@ -29,7 +29,8 @@ fn size_for(claim: &PersistentVolumeClaim, size: &Quantity) -> Option<Quantity> 
 
 /// Records the new size in the claim, and reports it in Events of the claim and the pod.
 pub async fn tell(request: &Request<'_>, size: &Quantity) -> Result<(), Failure> {
-    let (spec, context) = (request.spec, request.context);
+    let spec = request.spec;
+    let context = request.context;
     let Some((persistent, api)) = spec.persistent.as_ref().zip(context.objects.client()) else { return Ok(()) };
     let claim = &persistent.claim;
     let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());

@@ -46,7 +46,8 @@ mod tests {
     #[test]
     fn runtimes_that_cannot_are_known_by_their_version() {
         let can = |name: &str, version: &str| {
-            let (runtime_name, runtime_version) = (name.to_owned(), version.to_owned());
+            let runtime_name = name.to_owned();
+            let runtime_version = version.to_owned();
             fault(&v1::VersionResponse { runtime_name, runtime_version, ..Default::default() }, false).is_none()
         };
         assert!(!can("containerd", "1.6.20~ds1") && !can("containerd", "v1.7.24") && !can("containerd", "v2.0.5"));
@@ -57,7 +58,8 @@ mod tests {
     #[test]
     fn a_runtime_that_would_ignore_the_sub_path_is_refused() {
         let fault = |version: &str| {
-            let (runtime_name, runtime_version) = ("containerd".to_owned(), version.to_owned());
+            let runtime_name = "containerd".to_owned();
+            let runtime_version = version.to_owned();
             fault(&v1::VersionResponse { runtime_name, runtime_version, ..Default::default() }, true)
         };
         assert!(fault("2.1.9").is_some_and(|why| why.contains("with a subPath need containerd 2.2")));

@@ -133,7 +133,9 @@ impl Local {
     /// Bind-mounts the volume for the pod, and applies the pod's fsGroup unless other pods already use the volume.
     async fn bind(&self, request: &Request<'_>, from: &Path, made: &Made) -> Result<(), Failure> {
         let wanted = Group::of(request.context.pod, false).filter(|_| !made.read_only);
-        let (pods, from, at) = (self.folders.all_pods().to_owned(), from.to_owned(), made.path.clone());
+        let pods = self.folders.all_pods().to_owned();
+        let from = from.to_owned();
+        let at = made.path.clone();
         let bound = request.threads.run(move || {
             let others = wanted.map_or(Ok(Vec::new()), |_| binds_of(&from, &pods));
             let is_first = others.map_err(io_error("looking for other pods with the volume"))?.is_empty();
@@ -161,7 +163,8 @@ fn worded(step: Step, why: VolumeError, disk: &Device, fs_type: Option<&str>) ->
         return why;
     }
     let fs_type = fs_type.unwrap_or(file_system::TYPE_DEFAULT);
-    let (device, at) = (disk.path.display(), disk.place());
+    let device = disk.path.display();
+    let at = disk.place();
     VolumeError::Refused(format!(
         "local: failed to mount device {device} at {} (fstype: {fs_type}), error {why}",
         at.display()

@@ -34,7 +34,8 @@ fn mounts(table: &str) -> impl Iterator<Item = Mount<'_>> {
         let mut fields = line.split(' ').skip(2);
         let system = fields.next()?;
         let mut path = || Some(PathBuf::from(unescape(fields.next()?)));
-        let (root, at) = (path()?, path()?);
+        let root = path()?;
+        let at = path()?;
         let is_shared = fields.skip(1).take_while(|field| *field != "-").any(|field| field.starts_with("shared:"));
         Some(Mount { system, root, at, is_shared })
     })
@@ -60,7 +61,8 @@ fn place<'t>(table: &'t str, path: &Path) -> io::Result<(Mount<'t>, PathBuf)> {
 
 /// The mount points below `folder` that show the same files as `path`.
 pub fn binds_of(path: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let (path, table) = (path.canonicalize()?, std::fs::read_to_string(TABLE)?);
+    let path = path.canonicalize()?;
+    let table = std::fs::read_to_string(TABLE)?;
     let (mount, place) = place(&table, &path)?;
     let same = |one: &Mount<'_>| one.system == mount.system && one.root == place && one.at.starts_with(folder);
     Ok(mounts(&table).filter(same).map(|one| one.at).collect())
@@ -205,7 +207,8 @@ mod tests {
     #[test]
     fn trees_of_any_depth_go_and_links_lead_nowhere() {
         let root = tempfile::tempdir().expect("a folder");
-        let (outside, tree) = (root.path().join("outside"), root.path().join("tree"));
+        let outside = root.path().join("outside");
+        let tree = root.path().join("tree");
         std::fs::create_dir_all(&outside).expect("a folder");
         std::fs::write(outside.join("kept"), "x").expect("written");
         let deep = (0..300).fold(tree.clone(), |path, _| path.join("deeper"));

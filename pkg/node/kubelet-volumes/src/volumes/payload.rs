@@ -71,7 +71,8 @@ async fn projected(
 
 /// The key, the certificate chain, and both in one file, at the requested paths.
 fn certificate_files(pod: &Pod, source: &PodCertificateProjection, bundle: &Bundle, default_mode: i32) -> Files {
-    let (key, chain) = (&bundle.key, &bundle.chain);
+    let key = &bundle.key;
+    let chain = &bundle.chain;
     let wanted = [
         (&source.credential_bundle_path, format!("{key}{chain}")),
         (&source.key_path, key.clone()),

@@ -185,8 +185,11 @@ impl PodVolumes {
                 made.insert(volume.name.clone(), Made { path, read_only, renew_at: None });
             }
         }
-        let (pod, container, environment) = (pod.clone(), container.clone(), environment.to_vec());
-        let (images, labelled) = (self.images.lock().clone(), self.labelled.clone());
+        let pod = pod.clone();
+        let container = container.clone();
+        let environment = environment.to_vec();
+        let images = self.images.lock().clone();
+        let labelled = self.labelled.clone();
         let folders = plugins.folders.clone();
         let mounts = move || {
             let mounts = container::mounts(&container::Ingredients {
@@ -341,7 +344,8 @@ async fn make(
     if !spec.mount_options().is_empty() && !plugin.backing().takes_mount_options() {
         return refused(Step::MountOptions, "Mount options are not supported for this volume type");
     }
-    let (folders, uid) = (&context.plugins.folders, context.pod.uid());
+    let folders = &context.plugins.folders;
+    let uid = context.pod.uid();
     let folder = if !spec.is_device() {
         folders.volume(uid, plugin.name(), spec.name())
     } else if plugin.backing().has_devices() {
@@ -354,7 +358,8 @@ async fn make(
         let why = "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
         return refused(Step::SetUp, why);
     }
-    let (is_first, begun) = (made.is_none(), std::time::Instant::now());
+    let is_first = made.is_none();
+    let begun = std::time::Instant::now();
     let made = plugin.set_up(&Request { context, spec, folder, made, threads }).await;
     if is_first {
         super::metrics::mount(plugin.name(), made.is_ok(), begun.elapsed());
@@ -368,7 +373,9 @@ async fn make(
 fn tell(troubles: BTreeMap<&str, Trouble>) -> Troubles {
     let go = |names: &BTreeSet<&str>| format!("[{}]", names.iter().copied().collect::<Vec<_>>().join(" "));
     let unmounted: BTreeSet<&str> = troubles.keys().copied().collect();
-    let (mut unprocessed, mut reasons, mut messages) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut unprocessed = BTreeSet::new();
+    let mut reasons = Vec::new();
+    let mut messages = Vec::new();
     for (name, trouble) in troubles {
         match trouble {
             Trouble::Failed(message) => messages.push(message),

@@ -45,7 +45,8 @@ pub fn open_file_inside(volume: &Path, path: &str) -> io::Result<std::fs::File> 
 /// absolute ones. The result is still opened with [`INSIDE`], so a link that changes meanwhile cannot lead out.
 fn without_links(volume: &Path, path: &str) -> String {
     let resolve = |head: &Path| {
-        let (real, rest) = (volume.join(head).canonicalize().ok()?, Path::new(path).strip_prefix(head).ok()?);
+        let real = volume.join(head).canonicalize().ok()?;
+        let rest = Path::new(path).strip_prefix(head).ok()?;
         let inside = Path::new(".").join(real.strip_prefix(volume.canonicalize().ok()?).ok()?);
         Some(inside.components().chain(rest.components()).collect::<PathBuf>().to_str()?.to_owned())
     };

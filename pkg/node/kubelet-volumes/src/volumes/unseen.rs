@@ -57,7 +57,8 @@ mod tests {
             return;
         }
         let root = tempfile::tempdir().expect("a folder");
-        let (from, at) = (root.path().join("from"), root.path().join("pods/at"));
+        let from = root.path().join("from");
+        let at = root.path().join("pods/at");
         std::fs::create_dir(&from).expect("a folder");
         std::fs::write(from.join("file"), "x").expect("written");
         let group = |id| Some(Group { id, only_on_mismatch: false, read_only: false });

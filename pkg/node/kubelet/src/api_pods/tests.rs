@@ -37,7 +37,8 @@ impl Server {
         let mut changes = self.objects.subscribe();
         let all = changes.wait_for(Option::is_some).await.expect("it lives").clone().unwrap_or_default();
         let (parts, body) = request.into_parts();
-        let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
+        let path = parts.uri.path();
+        let query = parts.uri.query().unwrap_or_default();
         if path.ends_with("/events") {
             let text = body.collect().await.expect("a body").to_bytes();
             self.events.lock().push(serde_json::from_slice(&text).expect("JSON"));

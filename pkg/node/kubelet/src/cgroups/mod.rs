@@ -189,7 +189,8 @@ impl Cgroups {
 
     /// Gives the pod the higher limits of two versions, so that its containers can change from one to the other.
     pub async fn widen_pod(&self, before: &Pod, pod: &Pod, pids: Option<i64>) -> io::Result<()> {
-        let (old, new) = (pod_limits(before), pod_limits(pod));
+        let old = pod_limits(before);
+        let new = pod_limits(pod);
         // A pod that has no limit yet gets it last.
         let cpu_quota = old.cpu_quota.zip(new.cpu_quota).map(|(old, new)| old.max(new));
         let memory = old.memory.zip(new.memory).map(|(old, new)| old.max(new));

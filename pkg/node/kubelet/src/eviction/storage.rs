@@ -49,7 +49,8 @@ async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
     let one_disk = has_one_disk(&kubelet).await;
     for pod in pods {
         let Some(limits) = Limits::of(&pod) else { continue };
-        let (folders, measured) = (kubelet.folders().clone(), pod.clone());
+        let folders = kubelet.folders().clone();
+        let measured = pod.clone();
         let layers = layers.remove(pod.uid()).unwrap_or_default();
         let measure = move || limits.exceeded(&Usage::measure(&folders, &measured, &limits, layers), one_disk);
         if let Ok(Some(message)) = tokio::task::spawn_blocking(measure).await {
@@ -167,7 +168,9 @@ impl Usage {
 /// The disk usage of everything below `path`. Other mounts are skipped, and a file with several hard links counts once.
 fn disk_usage(path: PathBuf) -> u64 {
     let Ok(root) = std::fs::symlink_metadata(&path) else { return 0 };
-    let (mut total, mut seen, mut folders) = (0, HashSet::new(), vec![path]);
+    let mut total = 0;
+    let mut seen = HashSet::new();
+    let mut folders = vec![path];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             // The entry may have been deleted meanwhile.
@@ -237,7 +240,8 @@ mod tests {
     #[test]
     fn files_count_once_and_links_lead_nowhere() {
         let root = tempfile::tempdir().expect("a folder");
-        let (folders, pod) = (Folders::new(root.path()), pod());
+        let folders = Folders::new(root.path());
+        let pod = pod();
         let small = root.path().join("pods/u/volumes/kubernetes.io~empty-dir/small");
         std::fs::create_dir_all(small.join("below")).expect("a folder");
         std::fs::write(small.join("below/file"), vec![1; 2 << 20]).expect("written");

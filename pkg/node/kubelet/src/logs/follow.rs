@@ -199,7 +199,8 @@ fn rotate_bound() -> u64 {
 
 /// The offset of the last `lines` lines before `end`. An incomplete last line does not count.
 fn tail_offset(file: &mut fs::File, end: u64, lines: usize) -> io::Result<u64> {
-    let (mut position, mut found) = (end, 0usize);
+    let mut position = end;
+    let mut found = 0usize;
     let mut chunk = vec![0u8; CHUNK];
     while position > 0 {
         let size = CHUNK.min(usize::try_from(position).unwrap_or(CHUNK));

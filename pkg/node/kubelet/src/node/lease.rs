@@ -114,7 +114,8 @@ mod tests {
                 Ok::<_, std::io::Error>(http::Response::new(body))
             }
         });
-        let (client, suspected) = (client::in_process(server, "default"), Arc::new(Notify::new()));
+        let client = client::in_process(server, "default");
+        let suspected = Arc::new(Notify::new());
         tokio::spawn(run(client.clone(), "n".into(), Timings::default(), Arc::default(), suspected.clone()));
         let first = seen.recv().await.unwrap();
         let node = Informers::new(client, Shutdown::new()).get::<Node>(Scope::object("", "n"));

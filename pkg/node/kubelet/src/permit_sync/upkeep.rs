@@ -27,7 +27,8 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     };
     let changed = Arc::new(Notify::new());
     let _nodes = node.handle({
-        let (kubelet, changed) = (kubelet.clone(), changed.clone());
+        let kubelet = kubelet.clone();
+        let changed = changed.clone();
         move |change: &Change<Node>| {
             let state = |node: &Arc<Node>| (Record::of(&node.metadata), permit::is_disarmed(node));
             if change.old.as_ref().map(state) != change.new.as_ref().map(state) {

@@ -238,8 +238,8 @@ impl Task {
         let delay = Duration::from_secs(seconds(self.probe.initial_delay_seconds, 0));
         let period = Duration::from_secs(seconds(self.probe.period_seconds, 10).max(1));
         let timeout = Duration::from_secs(seconds(self.probe.timeout_seconds, 1).max(1));
-        let (success, failure) =
-            (seconds(self.probe.success_threshold, 1).max(1), seconds(self.probe.failure_threshold, 3).max(1));
+        let success = seconds(self.probe.success_threshold, 1).max(1);
+        let failure = seconds(self.probe.failure_threshold, 3).max(1);
         tokio::time::sleep(delay.saturating_sub(age)).await;
         let mut streak = (false, 0u64);
         let mut ticks = tokio::time::interval_at(Instant::now().into(), period);

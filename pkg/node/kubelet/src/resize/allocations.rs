@@ -141,7 +141,9 @@ mod tests {
         for pod in [pod("big", 6, 0), pod("low", 1, 0), pod("high", 1, 9)] {
             all.enter(pod.uid(), || (*pod).clone());
         }
-        let (big, low, high) = (pod("big", 6, 0), pod("low", 6, 0), pod("high", 6, 9));
+        let big = pod("big", 6, 0);
+        let low = pod("low", 6, 0);
+        let high = pod("high", 6, 9);
         let outcome = |pod, active: &[Arc<Pod>]| all.resize(pod, active, &node).map_err(|pending| pending.reason);
         let active = [big.clone(), low.clone(), high.clone()];
         assert!(all.is_asked_to_resize(&low) && !all.is_asked_to_resize(&big));

@@ -44,7 +44,8 @@ pub fn container_hash(container: &Container) -> String {
 
 /// Builds the configuration.
 pub fn container_config(what: Ingredients<'_>) -> v1::ContainerConfig {
-    let (pod, container) = (what.pod, what.container);
+    let pod = what.pod;
+    let container = what.container;
     let lookup = |name: &str| what.environment.iter().rev().find(|(n, _)| n == name).map(|(_, v)| v.clone());
     let expand_all = |list: &Option<Vec<String>>| list.iter().flatten().map(|t| expand(t, lookup)).collect();
     let mut mounts = what.mounts;

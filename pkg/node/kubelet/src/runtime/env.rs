@@ -167,7 +167,9 @@ fn found_or(
     name: &str,
 ) -> Result<Option<String>, EnvError> {
     if value.is_none() && !optional {
-        let (key, namespace, name) = (key.to_owned(), namespace.to_owned(), name.to_owned());
+        let key = key.to_owned();
+        let namespace = namespace.to_owned();
+        let name = name.to_owned();
         return Err(EnvError::MissingKey { key, kind, namespace, name });
     }
     Ok(value)

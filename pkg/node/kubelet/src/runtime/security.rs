@@ -54,7 +54,8 @@ pub fn verify_non_root(pod: &Pod, container: &Container, image: &v1::Image) -> R
     if demanded != Some(true) {
         return Ok(());
     }
-    let (name, container_name) = (pod.describe(), container.name.clone());
+    let name = pod.describe();
+    let container_name = container.name.clone();
     match run_as_user(pod, container) {
         Some(0) => return Err(NonRootError::User { pod: name, container: container_name }),
         Some(_) => return Ok(()),

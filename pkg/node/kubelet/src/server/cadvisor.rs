@@ -172,7 +172,8 @@ impl Counters {
             let read = |folder: &Path| std::fs::read_to_string(folder.join(below).join(file));
             read(root).or_else(|_| read(&root.join(controller))).unwrap_or_default()
         };
-        let (memory, cpu) = (text("memory", "memory.stat"), text("cpu", "cpu.stat"));
+        let memory = text("memory", "memory.stat");
+        let cpu = text("cpu", "cpu.stat");
         Self {
             // The field names of version 2, then those of version 1.
             cache: field(&memory, "file").or_else(|| field(&memory, "cache")),

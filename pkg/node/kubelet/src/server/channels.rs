@@ -71,7 +71,8 @@ where
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite,
 {
-    let ((to_client, from_client), (from_server, to_server)) = (client.split(), tokio::io::split(server));
+    let (to_client, from_client) = client.split();
+    let (from_server, to_server) = tokio::io::split(server);
     let mut input = std::pin::pin!(pass_input(from_client, to_server, &open));
     tokio::select! {
         () = &mut input => {}

@@ -28,7 +28,9 @@ fn reserved(Reserved { resources, pids }: Reserved) -> BTreeMap<&'static str, St
 }
 
 pub fn render(config: &Config) -> Value {
-    let (reservations, eviction, containers) = (&config.reservations, &config.eviction, &config.containers);
+    let reservations = &config.reservations;
+    let eviction = &config.eviction;
+    let containers = &config.containers;
     let enforced = [
         ("pods", reservations.limits_pods),
         ("kube-reserved", reservations.kube_cgroup.is_some()),

@@ -165,7 +165,8 @@ impl VolumeFolder {
         let mut at = open_parent(&self.parent)?;
         let last = self.folder.components().count() - 1;
         for (index, part) in self.folder.iter().enumerate() {
-            let (name, mode) = (Path::new(part), if index == last { 0o777 } else { 0o755 });
+            let name = Path::new(part);
+            let mode = if index == last { 0o777 } else { 0o755 };
             let is_new = match rustix::fs::mkdirat(&at, name, Mode::from_raw_mode(mode)) {
                 Ok(()) => true,
                 Err(rustix::io::Errno::EXIST) => false,
@@ -271,7 +272,8 @@ mod tests {
     #[tokio::test]
     async fn a_folder_comes_and_goes_with_what_is_in_it() {
         let root = tempfile::tempdir().unwrap();
-        let (parent, records) = (root.path().join("storage"), root.path().join("records"));
+        let parent = root.path().join("storage");
+        let records = root.path().join("records");
         for folder in [[VOLUME].as_slice(), &["default", "data", "x"]] {
             let place = VolumeFolder::new(parent.to_str().unwrap(), folder).unwrap();
             assert!(place.retire(&records).unwrap().is_none(), "there is nothing to remove");
@@ -295,8 +297,9 @@ mod tests {
     #[test]
     fn links_lead_nowhere() {
         let root = tempfile::tempdir().unwrap();
-        let (parent, records, other) =
-            (root.path().join("storage"), root.path().join("records"), root.path().join("other"));
+        let parent = root.path().join("storage");
+        let records = root.path().join("records");
+        let other = root.path().join("other");
         std::fs::create_dir_all(other.join("data")).unwrap();
         std::fs::create_dir(&parent).unwrap();
         symlink(&other, parent.join("default")).unwrap();

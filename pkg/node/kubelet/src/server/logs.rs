@@ -96,7 +96,8 @@ fn choose<'a>(
     status: &PodStatus,
     previous: bool,
 ) -> Result<&'a ContainerStatus, LogError> {
-    let (container, pod) = (name.to_owned(), pod.name().to_owned());
+    let container = name.to_owned();
+    let pod = pod.name().to_owned();
     if previous {
         let ended = runtime.containers.iter().filter(|c| c.name == name && c.state == State::Exited);
         // The newest exited instance, unless it is the latest one and has no successor yet.
@@ -129,7 +130,8 @@ fn is_waiting(status: &PodStatus, name: &str) -> bool {
 fn watch_end(context: &Arc<Context>, container: &ContainerStatus) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(container.state != State::Running);
     if container.state == State::Running {
-        let (kubelet, id) = (context.kubelet.clone(), container.id.clone());
+        let kubelet = context.kubelet.clone();
+        let id = container.id.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = kubelet.pleg.wait_for_exit(&*kubelet.runtime, &id) => drop(sender.send(true)),

@@ -88,8 +88,10 @@ async fn accept(listener: TcpListener, server: Server, context: Arc<Context>) {
             continue;
         };
         let Some(slot) = slots.take(STALL) else { continue };
-        let (acceptor, clients, context, stop) =
-            (acceptor.clone(), server.clients.clone(), context.clone(), shutdown.clone());
+        let acceptor = acceptor.clone();
+        let clients = server.clients.clone();
+        let context = context.clone();
+        let stop = shutdown.clone();
         let router = router.clone();
         tokio::spawn(async move {
             stop.race(slot.hold(serve(stream, acceptor, clients, context, router, &slot.activity))).await
@@ -111,10 +113,14 @@ async fn serve(
         return;
     };
     let chain: Arc<[_]> = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
-    let (active, verifier, presented) = (activity.clone(), clients.clone(), chain.clone());
+    let active = activity.clone();
+    let verifier = clients.clone();
+    let presented = chain.clone();
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         // For each request: the connection may outlive the trust in its certificate.
-        let (context, peer, mut running) = (context.clone(), auth::identity(&clients, &chain), active.begin());
+        let context = context.clone();
+        let peer = auth::identity(&clients, &chain);
+        let mut running = active.begin();
         let router = router.clone();
         let is_tunnel = request.method() == Method::CONNECT;
         let is_head = component_base::http::needs_empty_body(&request);

@@ -45,7 +45,8 @@ pub async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
 /// The frames that open streams, given by their ids and types.
 pub fn open_streams<'a>(streams: impl Iterator<Item = (u32, &'a str)>) -> io::Result<Vec<u8>> {
     // The headers of a connection are one compressed stream.
-    let (mut headers, mut frames) = (ZlibEncoder::new(Vec::new(), Compression::none()), Vec::new());
+    let mut headers = ZlibEncoder::new(Vec::new(), Compression::none());
+    let mut frames = Vec::new();
     for (id, kind) in streams {
         headers.write_all(&1_u32.to_be_bytes())?;
         for text in ["streamtype", kind] {

@@ -116,7 +116,8 @@ impl Stats {
             let cpu: u64 = mine.iter().filter_map(|s| s.cpu_now).sum();
             let total: u64 = mine.iter().map(|s| s.cpu_total).sum();
             let working_set: u64 = mine.iter().map(|s| s.working_set).sum();
-            let (usage, rss): (u64, u64) = (mine.iter().map(|s| s.usage).sum(), mine.iter().map(|s| s.rss).sum());
+            let usage: u64 = mine.iter().map(|s| s.usage).sum();
+            let rss: u64 = mine.iter().map(|s| s.rss).sum();
             let containers: Vec<Value> = mine.into_iter().map(|s| container_summary(s, &time)).collect();
             let own = volumes.iter().filter(|(claimed, _)| claimed.uid == pod.uid());
             let volumes: Vec<Value> = own.map(|(claimed, found)| volume_summary(claimed, found, &time)).collect();

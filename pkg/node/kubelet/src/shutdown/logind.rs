@@ -203,10 +203,12 @@ mod tests {
             eprintln!("SKIPPED: dbus-daemon is not installed");
             return;
         };
-        let (socket, drop_in) = (dir.path().join("bus"), dir.path().join("conf.d/99.conf"));
+        let socket = dir.path().join("bus");
+        let drop_in = dir.path().join("conf.d/99.conf");
         let mut logind = Logind::connect(&socket).await;
         let switch = Switch::default();
-        let (followed, written) = (switch.clone(), drop_in.clone());
+        let followed = switch.clone();
+        let written = drop_in.clone();
         let follower =
             tokio::spawn(async move { follow_once(&socket, &written, &followed, Duration::from_secs(30)).await });
         let mut lock = logind.serve_until_inhibit().await;

@@ -78,8 +78,10 @@ mod tests {
     #[test]
     fn critical_pods_end_last_and_nobody_has_more_than_the_group() {
         let low = pod("low", Some(-5), 1);
-        let (plain, slow) = (pod("plain", None, 5), pod("slow", Some(10), 300));
-        let (almost, critical) = (pod("almost", Some(CRITICAL - 1), 30), pod("critical", Some(CRITICAL), 30));
+        let plain = pod("plain", None, 5);
+        let slow = pod("slow", Some(10), 300);
+        let almost = pod("almost", Some(CRITICAL - 1), 30);
+        let critical = pod("critical", Some(CRITICAL), 30);
         let node = pod("node", Some(CRITICAL + 1000), 4);
         let all = [node.clone(), low.clone(), plain.clone(), critical.clone(), slow.clone(), almost.clone()];
         type Case<'a> = (&'a str, &'a [Arc<Pod>], (u64, u64), &'a [(u64, &'a [(&'a str, u64)])]);

@@ -163,7 +163,8 @@ fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[C
     }
     let sidecars = pod.init_containers().iter().filter(|c| is_sidecar(c)).map(|c| (c, find(init, &c.name)));
     let mains = pod.containers().iter().map(|c| (c, find(main, &c.name)));
-    let (mut unknown, mut unready) = (Vec::new(), Vec::new());
+    let mut unknown = Vec::new();
+    let mut unready = Vec::new();
     for (container, status) in sidecars.chain(mains) {
         match status {
             None => unknown.push(container.name.as_str()),

@@ -31,7 +31,8 @@ pub fn patch(observed: &Pod, wanted: &PodStatus, now: Timestamp) -> Option<Value
         Ok(Value::Object(map)) => map,
         _ => Map::new(),
     };
-    let (old, new) = (tree(observed.status.as_ref()), tree(Some(wanted)));
+    let old = tree(observed.status.as_ref());
+    let new = tree(Some(wanted));
     let is_fixed =
         |field: &str| old.contains_key(field) && (SET_ONCE.contains(&field) || has_ended && FINAL.contains(&field));
     let is_ours = |field: &str| field != "conditions" && !OF_OTHERS.contains(&field) && !is_fixed(field);

@@ -74,7 +74,8 @@ fn terminal_or_running(pod: &Pod, count: &Count, init: &[ContainerStatus], finis
 
 /// Returns whether init containers are still pending, and whether one has failed for good.
 fn count_init(pod: &Pod, statuses: &[ContainerStatus], initialized: bool) -> (bool, bool) {
-    let (mut pending, mut failed) = (false, false);
+    let mut pending = false;
+    let mut failed = false;
     for container in pod.init_containers() {
         let status = find(statuses, &container.name);
         if is_sidecar(container) {

@@ -34,7 +34,8 @@ impl Worker {
             }
             // Readiness probes continue while a pod stops; probes that would restart a container do not.
             self.kubelet.probes.stop_restarting(pod.uid());
-            let (kubelet, runtime) = (self.kubelet.clone(), self.runtime.clone());
+            let kubelet = self.kubelet.clone();
+            let runtime = self.runtime.clone();
             let kill = kill::kill_pod(&kubelet, &pod, &runtime, grace(&desired));
             tokio::select! {
                 outcome = kill => {

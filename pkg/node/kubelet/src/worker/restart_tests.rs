@@ -16,7 +16,8 @@ async fn started(bench: &Bench, container: &str) {
 #[tokio::test]
 async fn a_rule_restarts_a_container_of_a_pod_that_never_restarts() {
     let bench = Bench::new();
-    let (init, main) = (with_rule("i", "Never", "Restart"), with_rule("a", "Never", "Restart"));
+    let init = with_rule("i", "Never", "Restart");
+    let main = with_rule("a", "Never", "Restart");
     bench.run("rule", json!({"restartPolicy": "Never", "initContainers": [init], "containers": [main]}));
     for (container, code) in [("i-0", 7), ("i-1", 0), ("a-0", 7), ("a-1", 1)] {
         started(&bench, container).await;

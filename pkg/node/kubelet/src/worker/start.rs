@@ -136,8 +136,9 @@ impl Session<'_> {
     /// Starts a created container, also if the pod is deleted meanwhile: containerd reports a cancelled start as a
     /// failure of the container.
     async fn run(&self, id: &str) -> Result<(), String> {
-        let (runtime, id, turn) =
-            (self.kubelet.runtime.clone(), id.to_owned(), self.starting.clone().lock_owned().await);
+        let runtime = self.kubelet.runtime.clone();
+        let id = id.to_owned();
+        let turn = self.starting.clone().lock_owned().await;
         let task = tokio::spawn(async move {
             let outcome = runtime.start_container(&id).await;
             drop(turn);
@@ -156,7 +157,8 @@ impl Session<'_> {
             return Ok(());
         };
         let key = backoff_key(self.pod, container);
-        let (now, finished) = (Timestamp::now(), last.finished_at.unwrap_or_default());
+        let now = Timestamp::now();
+        let finished = last.finished_at.unwrap_or_default();
         if let Some((left, whole)) = self.kubelet.crash_backoff.remaining(&key, finished, now) {
             let pod = self.pod;
             let place = format!("{}_{}({})", pod.name(), pod.namespace(), pod.uid());

@@ -30,7 +30,9 @@ impl Bench {
     }
 
     pub fn configured(configure: impl FnOnce(&mut Config)) -> Self {
-        let (fake, root, shutdown) = (Arc::new(Fake::new()), tempfile::tempdir().expect("a folder"), Shutdown::new());
+        let fake = Arc::new(Fake::new());
+        let root = tempfile::tempdir().expect("a folder");
+        let shutdown = Shutdown::new();
         fake.add_image("busybox:1");
         let mut config = Config::for_tests();
         config.root_dir = root.path().to_owned();

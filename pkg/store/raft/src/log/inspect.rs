@@ -27,7 +27,8 @@ pub(crate) fn segment_id(name: &str) -> Option<u64> {
 /// Checks a segment's content. `expected` is the number of its first frame, if known; `newest` marks the last segment.
 pub(crate) fn inspect(name: &str, content: &Bytes, expected: Option<u64>, newest: bool) -> Contents {
     let Some(id) = segment_id(name) else { return Contents::default() };
-    let (mut frames, mut entries) = (0, 0);
+    let mut frames = 0;
+    let mut entries = 0;
     let walked = walk(content, id, expected, newest, |records, _| {
         frames += 1;
         entries += records.iter().filter(|record| matches!(record, Record::Entry(_))).count() as u64;

@@ -295,7 +295,8 @@ impl LogStore {
             return Ok(entries);
         }
         let until = entries.first().map_or(end, RaftEntry::index);
-        let (mut older, mut bytes) = (Vec::new(), 0);
+        let mut older = Vec::new();
+        let mut bytes = 0;
         for (segment, file, frame) in places {
             if bytes > bytes_max {
                 break;

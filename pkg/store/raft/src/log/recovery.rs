@@ -55,7 +55,8 @@ pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<Recovered, 
         recovery.read(*id, file, at + 1 == ids.len())?;
     }
     let next_segment = ids.last().map_or(1, |last| last + 1);
-    let (number, last) = (recovery.number.unwrap_or(0), recovery.last);
+    let number = recovery.number.unwrap_or(0);
+    let last = recovery.last;
     let mut state = recovery.state;
     if let Some(segment) = state.segments.last() {
         write_again(&*segment.file, last.clone())?;

@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn a_slow_disk_is_named_once_and_every_sync_is_counted() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         let warned = [1, 120, 2, 128, 60_000].map(|millis| state.record(Duration::from_millis(millis), now));
         assert_eq!(warned, [false, true, false, false, true]);
         assert_eq!(state.histogram.counts, [1, 1, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 1]);

@@ -86,7 +86,8 @@ impl Peer {
             client.append(link.request(requests)).await.map_err(|status| link.failed(&status))
         };
         let replies = timeout(self.timeouts.limits.election_timeout_max, opening).await??.into_inner();
-        let (timeouts, confirmed) = (self.timeouts.clone(), self.confirmed.clone());
+        let timeouts = self.timeouts.clone();
+        let confirmed = self.confirmed.clone();
         let read = move |reply| {
             let read = match reply {
                 Ok(reply) => wire::read_append_reply(reply).map_err(io::Error::other),

@@ -108,7 +108,8 @@ impl Outgoing {
 
     /// The messages from a given chunk on, produced one by one as the receiver accepts them.
     fn chunks_from(&self, first: u64) -> impl Stream<Item = proto::SnapshotChunk> + Send + 'static + use<> {
-        let (state, made) = (self.state.clone(), self.made.clone());
+        let state = self.state.clone();
+        let made = self.made.clone();
         let sent = self.header.clone();
         let mut header = Some(sent.clone());
         // The receiver cannot have more chunks than were produced; if it claims to, the transfer starts over.
@@ -138,7 +139,10 @@ impl Outgoing {
 
 /// The chunk after a key; none after the last.
 fn make(state: &mvcc::Snapshot, after: Option<&[u8]>) -> Option<(Bytes, Made)> {
-    let (mut out, mut value, mut last, mut records) = (Vec::new(), Vec::new(), None, 0);
+    let mut out = Vec::new();
+    let mut value = Vec::new();
+    let mut last = None;
+    let mut records = 0;
     for record in state.range(b"", after) {
         value.clear();
         record.encode(&mut value);
@@ -294,7 +298,8 @@ impl Partial {
         let mut records = Vec::new();
         let mut rest = message.records.clone();
         while !rest.is_empty() {
-            let (key, value) = (part(&mut rest).ok_or_else(damaged)?, part(&mut rest).ok_or_else(damaged)?);
+            let key = part(&mut rest).ok_or_else(damaged)?;
+            let value = part(&mut rest).ok_or_else(damaged)?;
             records.push(Record::decode(&key, value).map_err(|_| damaged())?);
         }
         self.chunks += 1;
@@ -394,7 +399,8 @@ mod tests {
             |_, end| end.digest = mvcc::Digest::of([1, 2, 3], b"").to_bytes().to_vec().into(),
         ] {
             let mut all = messages(&outgoing, 0);
-            let (mut first, mut end) = (header(&all[0]), all.last().unwrap().end.clone().unwrap());
+            let mut first = header(&all[0]);
+            let mut end = all.last().unwrap().end.clone().unwrap();
             first.id += 1;
             spoil(&mut first, &mut end);
             all.last_mut().unwrap().end = Some(end);

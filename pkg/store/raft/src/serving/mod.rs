@@ -69,7 +69,8 @@ async fn accept(listener: Arc<TcpListener>, acceptor: TlsAcceptor, service: Serv
                 continue;
             }
         };
-        let (acceptor, service) = (acceptor.clone(), service.clone());
+        let acceptor = acceptor.clone();
+        let service = service.clone();
         connections.spawn(async move {
             let _permit = permit;
             serve(stream, acceptor, service).await;

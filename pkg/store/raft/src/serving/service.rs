@@ -55,7 +55,9 @@ impl Service {
             text.and_then(|text| u64::from_str_radix(text, 16).ok())
                 .ok_or_else(|| Status::invalid_argument(format!("request without {key}")))
         };
-        let (cluster, from, to) = (number(CLUSTER)?, number(FROM)?, number(TO)?);
+        let cluster = number(CLUSTER)?;
+        let from = number(FROM)?;
+        let to = number(TO)?;
         let identity = &self.core.identity;
         if identity.replaces(cluster) {
             let why = "this server was reset or restored, and the other's data is older";

@@ -84,7 +84,8 @@ async fn read(node: &Node, number: u64) -> Option<(Action, bool)> {
 /// Writes, or swaps the value that this member has. Returns the action and whether it is known to have happened.
 async fn write(shared: &Shared, node: &Node, number: u64, swap: bool) -> Option<(Action, bool)> {
     let value = shared.values.fetch_add(1, Ordering::SeqCst);
-    let (mut transaction, mut action) = (Transaction::default(), Action::Write(value));
+    let mut transaction = Transaction::default();
+    let mut action = Action::Write(value);
     if swap {
         let there = node.store().get(&key(number));
         action = Action::Swap(value_of(there.as_ref()), value);

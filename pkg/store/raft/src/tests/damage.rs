@@ -70,7 +70,9 @@ fn every_flipped_byte_of_a_checkpoint_is_found_or_of_no_consequence() {
     let length = disk.content(FILE).len();
     let used: Vec<_> =
         disk.content(FILE).iter().enumerate().filter(|(_, byte)| **byte != 0).map(|(at, _)| at).collect();
-    let (mut refused, mut named, mut wrong) = (0, 0, Vec::new());
+    let mut refused = 0;
+    let mut named = 0;
+    let mut wrong = Vec::new();
     for round in 0..700 {
         // Mostly in parts that contain data.
         let at = match round % 8 {
@@ -105,7 +107,8 @@ fn a_whole_state_is_written_in_steps_of_few_records() {
         // With large records a step holds fewer: 4 MiB each.
         (10, 1 << 20, Steps { count: 3, records_max: 4 }),
     ] {
-        let (disk, store) = (SimDisk::new(), filled(count, size));
+        let disk = SimDisk::new();
+        let store = filled(count, size);
         let checkpoint = Checkpoint::open(disk.clone()).unwrap();
         let made = checkpoint.replace(&meta(&store), &store.snapshot()).unwrap();
         assert_eq!(made, steps, "{count} records of {size} bytes");
@@ -117,7 +120,8 @@ fn a_whole_state_is_written_in_steps_of_few_records() {
 
 #[test]
 fn a_new_file_gives_the_space_of_what_was_deleted_back() {
-    let (disk, store) = (SimDisk::new(), filled(2000, 2000));
+    let disk = SimDisk::new();
+    let store = filled(2000, 2000);
     let checkpoint = Checkpoint::open(disk.clone()).unwrap();
     checkpoint.replace(&meta(&store), &store.snapshot()).unwrap();
     let full = checkpoint.size();
@@ -128,7 +132,8 @@ fn a_new_file_gives_the_space_of_what_was_deleted_back() {
 
 #[test]
 fn a_checkpoint_of_the_version_without_digests_is_read_and_written_anew() {
-    let (disk, store) = (SimDisk::new(), filled(20, 100));
+    let disk = SimDisk::new();
+    let store = filled(20, 100);
     unsealed(&disk, &store);
     let expected = Ok((store.snapshot().digest(), 77));
     assert_eq!(start(&disk), expected);

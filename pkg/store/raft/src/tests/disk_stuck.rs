@@ -65,7 +65,8 @@ async fn a_follower_whose_disk_hangs_slows_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_installs_the_state_when_its_disk_has_space_again() {
     let cluster = Cluster::of(3).await;
-    let (leader, full) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let full = cluster.follower().await;
     cluster.net.kill(full);
     for number in 0..100 {
         cluster.write(leader, &format!("/k/{number}")).await;

@@ -66,7 +66,8 @@ async fn a_leader_that_starts_again_leads_only_when_it_is_elected_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_with_slow_disks_elect_a_leader() {
     let mut cluster = Cluster::of(3).await;
-    let (leader, through) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let through = cluster.follower().await;
     cluster
         .disks
         .iter()
@@ -83,7 +84,8 @@ async fn a_follower_with_an_earlier_copy_of_its_disk_catches_up() {
     let mut cluster = Cluster::new();
     cluster.keep_addresses = true;
     cluster.grow_to(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let earlier = cluster.disks[&follower].after_crash(&mut Random(1));
     cluster.write(follower, "/confirmed").await;
     cluster.write(follower, "/later").await;

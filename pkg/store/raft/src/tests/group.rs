@@ -39,7 +39,8 @@ async fn a_group_of_one_grows_to_three_and_outlives_its_leader() {
 async fn every_member_takes_writes_and_shows_them_at_once() {
     let cluster = Cluster::of(3).await;
     for number in 0..30 {
-        let (writer, reader) = (1 + number % 3, 1 + (number + 1) % 3);
+        let writer = 1 + number % 3;
+        let reader = 1 + (number + 1) % 3;
         let key = format!("/k/{number}");
         let event = change(&cluster.nodes[&writer], &create(&key, 300)).await.unwrap();
         let own = cluster.nodes[&writer].store().get(key.as_bytes()).expect("a writer can read its write");
@@ -69,7 +70,8 @@ async fn writes_that_come_together_each_get_their_own_answer() {
     cluster.write(1, "/taken").await;
     let writers: Vec<_> = (0..200)
         .map(|number| {
-            let (follower, taken) = (follower.clone(), number % 5 == 0);
+            let follower = follower.clone();
+            let taken = number % 5 == 0;
             let key = if taken { "/taken".to_owned() } else { format!("/k/{number}") };
             tokio::spawn(async move { (follower.propose(&create(&key, 100 + number)).await, key, taken) })
         })
@@ -293,7 +295,8 @@ async fn an_idle_group_with_a_dead_member_rests() {
     let dead = cluster.follower().await;
     cluster.kill(dead).await;
     cluster.leader().await;
-    let (used, fsyncs) = (processor_seconds(), cluster.fsyncs());
+    let used = processor_seconds();
+    let fsyncs = cluster.fsyncs();
     tokio::time::sleep(Duration::from_secs(3)).await;
     let used = processor_seconds() - used;
     // A busy loop would use a whole processor.

@@ -48,9 +48,12 @@ async fn install(machine: &mut Machine, (meta, snapshot): &(SnapshotMeta, mvcc::
 async fn power_lost_at_any_operation_leaves_the_old_state_or_the_new() {
     let mut random = Random(0x1257a11);
     eprintln!("seed {:#x}", random.0);
-    let (old, new) = (state(1, 20), state(3, 50));
-    let (before, after): (Moment, Moment) = ((Some(20), 1, 21, 20), (Some(50), 3, 51, 50));
-    let (mut seen_old, mut seen_new) = (0, 0);
+    let old = state(1, 20);
+    let new = state(3, 50);
+    let before: Moment = (Some(20), 1, 21, 20);
+    let after: Moment = (Some(50), 3, 51, 50);
+    let mut seen_old = 0;
+    let mut seen_new = 0;
     for point in 1.. {
         let disk = SimDisk::new();
         let mut machine = open(&disk);

@@ -38,7 +38,8 @@ async fn late_replies_do_not_confirm_a_deposed_leader() {
     let has_given_up = |id: &u64| cluster.nodes[id].statistics().unreachable_peers == 1;
     eventually("the others have closed their connections", || [2, 3].iter().all(has_given_up)).await;
 
-    let (rounds, reader) = (old.statistics().read_rounds, old.clone());
+    let rounds = old.statistics().read_rounds;
+    let reader = old.clone();
     let read =
         tokio::spawn(async move { reader.read_barrier().await.map(|()| reader.store().get(b"/newer").is_some()) });
     eventually("the read has begun", || old.statistics().read_rounds > rounds).await;
@@ -57,7 +58,8 @@ async fn late_replies_do_not_confirm_a_deposed_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarded_write_never_gets_the_outcome_of_another() {
     let cluster = Cluster::of(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     cluster.write(follower, "/first").await;
     let link = cluster.nodes[&follower].core().links.as_ref().unwrap().find(leader).unwrap();
 

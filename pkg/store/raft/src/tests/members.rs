@@ -153,7 +153,8 @@ async fn a_leader_that_was_removed_changes_the_members_no_more() {
     let mut cluster = Cluster::of(3).await;
     let gone = cluster.leader().await;
     cluster.start(4).await;
-    let (core, address) = (cluster.nodes[&gone].core().clone(), cluster.addresses[&4].clone());
+    let core = cluster.nodes[&gone].core().clone();
+    let address = cluster.addresses[&4].clone();
     core.change_here(Change::Remove { id: gone }).await.unwrap();
     let late =
         core.change_here(Change::Add { id: 4, node: PeerNode { name: name(4), address, non_voting: false } }).await;

@@ -134,7 +134,9 @@ pub(super) struct FaultyDial {
 
 impl Dial for FaultyDial {
     fn dial(&self, to: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        let (net, from, address) = (self.net.clone(), self.from, address.to_owned());
+        let net = self.net.clone();
+        let from = self.from;
+        let address = address.to_owned();
         Box::pin(async move {
             std::future::poll_fn(|context| net.poll(from, to, context)).await?;
             let stream = TcpStream::connect(address).await?;

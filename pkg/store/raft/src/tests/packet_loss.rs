@@ -24,7 +24,8 @@ async fn a_majority_replaces_a_leader_that_it_shuns_but_still_hears() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_member_that_shuns_the_leader_gets_no_vote() {
     let cluster = Cluster::of(3).await;
-    let (leader, opponent) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let opponent = cluster.follower().await;
     cluster.write(opponent, "/before").await;
     cluster.settle().await;
     cluster.nodes[&opponent].set_packet_loss(shun(leader));

@@ -146,7 +146,8 @@ fn check(cluster: &Cluster, acknowledged: &[String], follower: &Follower, until:
     let truth = cluster.nodes.values().next().unwrap().store().snapshot();
     let mut expected = follower.last + 1;
     for event in &follower.seen {
-        let (revision, key) = (event.revision().get(), String::from_utf8_lossy(event.key()));
+        let revision = event.revision().get();
+        let key = String::from_utf8_lossy(event.key());
         if revision != expected {
             broken.push(format!("the watch saw {revision} where {expected} was next"));
         }

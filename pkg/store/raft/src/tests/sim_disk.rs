@@ -289,7 +289,9 @@ impl Disk for SimDisk {
             }
             None => return Err(io::ErrorKind::NotFound.into()),
         };
-        let (inner, power, stall) = (self.inner.clone(), self.power.clone(), self.stall.clone());
+        let inner = self.inner.clone();
+        let power = self.power.clone();
+        let stall = self.stall.clone();
         Ok(Arc::new(SimFile { inner, power, stall, file }))
     }
 
@@ -338,7 +340,8 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let (offset, end) = (offset as usize, offset as usize + data.len());
+        let offset = offset as usize;
+        let end = offset + data.len();
         // A write during which the power is lost is also pending.
         let lost = step(&self.inner, &self.power).err();
         let mut inner = self.inner.lock();

@@ -50,7 +50,8 @@ async fn update_sees_the_newest_and_runs_again_after_a_conflict() {
     let store = store().await;
     create(&store, "a", "0").await;
     let calls = AtomicUsize::new(0);
-    let (calls, inner) = (&calls, &store.store);
+    let calls = &calls;
+    let inner = &store.store;
     let outcome = store
         .guaranteed_update::<(), _>(&key("a"), move |current| {
             async move {
@@ -109,7 +110,8 @@ async fn an_update_runs_again_when_what_it_writes_beside_the_object_has_changed(
     create(&store, "a", "x").await;
     let mut seen = create(&store, "other", "0").await;
     put(&store, "other", "1").await;
-    let (inner, mut calls) = (&store.store, 0);
+    let inner = &store.store;
+    let mut calls = 0;
     let outcome = store
         .guaranteed_update::<(), _>(&key("a"), |_| {
             calls += 1;
@@ -207,7 +209,8 @@ async fn a_deletion_shows_the_last_object_with_its_own_revision() {
 async fn an_update_may_create_and_finds_a_key_that_came_meanwhile() {
     let store = store().await;
     let first = AtomicUsize::new(1);
-    let (first, inner) = (&first, &store.store);
+    let first = &first;
+    let inner = &store.store;
     let outcome = store
         .guaranteed_update::<(), _>(&key("a"), move |current| {
             async move {

@@ -26,10 +26,12 @@ impl Door {
         let opened = open.subscribe();
         tokio::spawn(async move {
             while let Ok((from, _)) = listener.accept().await {
-                let (target, opened) = (target.clone(), opened.clone());
+                let target = target.clone();
+                let opened = opened.clone();
                 tokio::spawn(async move {
                     let Ok(to) = TcpStream::connect(target).await else { return };
-                    let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
+                    let (from_read, from_write) = from.into_split();
+                    let (to_read, to_write) = to.into_split();
                     tokio::join!(pass(from_read, to_write, opened.clone()), pass(to_read, from_write, opened),);
                 });
             }

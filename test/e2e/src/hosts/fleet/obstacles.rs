@@ -108,7 +108,8 @@ fn secrets(hosts: &[Host]) -> anyhow::Result<()> {
 }
 
 fn locked_out(hosts: &[Host]) -> anyhow::Result<()> {
-    let (server, agent) = (&hosts[0], &hosts[1]);
+    let server = &hosts[0];
+    let agent = &hosts[1];
     agent.run("/usr/local/sbin/systemctl stop coracle-agent")?;
     server.run("/usr/local/bin/coracle certificate rotate-ca --force")?;
     // It fails, or never reports that it is ready.

@@ -38,7 +38,8 @@ pub fn expand(template: &str, count: usize) -> String {
 
 pub fn written() -> anyhow::Result<Vec<Case>> {
     let lines = WRITTEN.lines().filter(|line| !line.is_empty() && !line.starts_with("//"));
-    let (mut abbreviations, mut cases) = (Vec::new(), Vec::new());
+    let mut abbreviations = Vec::new();
+    let mut cases = Vec::new();
     for line in lines {
         let line = abbreviations
             .iter()
@@ -57,7 +58,8 @@ pub fn written() -> anyhow::Result<Vec<Case>> {
 
 /// A dry run for each list, map and string of each kind. A field that several kinds share appears once.
 pub fn of_kinds(random: &mut Filler) -> Vec<Case> {
-    let (mut cases, mut seen) = (Vec::new(), HashSet::new());
+    let mut cases = Vec::new();
+    let mut seen = HashSet::new();
     for (group, version, kind, root) in schema::roots() {
         let is_served = |row: &&apis::resource::Row| row.versions[0] == version && row.verbs.contains("create");
         let Some(row) = apis::by_kind(group, kind).filter(is_served) else { continue };
@@ -86,7 +88,8 @@ pub fn of_kinds(random: &mut Filler) -> Vec<Case> {
                     .into_iter()
                     .for_each(|place| *place = MARK.into());
                 let body = marked.to_string().replace(['«', '»'], "").replace(&format!("\"{MARK}\""), &template(value));
-                let (method, content_type) = ("POST".to_owned(), "application/json".to_owned());
+                let method = "POST".to_owned();
+                let content_type = "application/json".to_owned();
                 cases.push(Case { name: fields.join("."), method, content_type, path: path.clone(), body });
             });
         }

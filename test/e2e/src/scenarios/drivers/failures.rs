@@ -18,7 +18,8 @@ pub fn stage_and_unstage(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
         })
     };
     let user = pod("refused", "persistentVolumeClaim: {claimName: refused}", FOLDER, "true");
-    let (staged, unstaged) = (count("NodeStageVolume"), count("NodeUnstageVolume"));
+    let staged = count("NodeStageVolume");
+    let unstaged = count("NodeUnstageVolume");
     fs::create_dir_all(&failing)?;
     fs::write(failing.join("NodeStageVolume"), "no")?;
     k.apply(&(claim("refused", "Filesystem") + &user))?;

@@ -178,7 +178,8 @@ impl Plugin for NodeRestriction {
         if node.is_empty() {
             return Err(a.forbidden(object, format!("could not determine node from user {:?}", a.user.name)));
         }
-        let (reader, authorizer) = (&*self.reader, &*self.authorizer);
+        let reader = &*self.reader;
+        let authorizer = &*self.authorizer;
         Request { a, node, new: object, old, reader, authorizer }.check()
     }
 }

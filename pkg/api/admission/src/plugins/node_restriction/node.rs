@@ -28,7 +28,8 @@ const KUBELET_LABELS: &[&str] = &[
 const KUBELET_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
 
 pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
-    let (a, node) = (request.a, request.node);
+    let a = request.a;
+    let node = request.node;
     let empty = Value::Null;
     if let (Operation::Create, Some(new)) = (a.operation, request.new) {
         if has(new, "spec/configSource") {

@@ -118,7 +118,8 @@ fn check_owner(request: &Request<'_>, pod: &Value) -> ApiResult<()> {
     }
     let found = request.get("nodes", "", node)?;
     if owner.str_at("uid") != found.uid() {
-        let (expected, got) = (owner.str_at("uid"), found.uid());
+        let expected = owner.str_at("uid");
+        let got = found.uid();
         return request.refuse(format!("node {node} UID mismatch: expected {expected} got {got}"));
     }
     Ok(())

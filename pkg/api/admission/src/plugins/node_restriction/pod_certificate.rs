@@ -9,7 +9,8 @@ use crate::Operation;
 use crate::plugins::MIRROR_ANNOTATION;
 
 pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
-    let (a, node) = (request.a, request.node);
+    let a = request.a;
+    let node = request.node;
     let (Operation::Create, Some(new)) = (a.operation, request.new) else {
         return request.refuse(format!("unexpected operation {}", a.operation.name()));
     };

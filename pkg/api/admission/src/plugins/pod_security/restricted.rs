@@ -62,7 +62,8 @@ pub fn restricted_volumes(pod: &Pod<'_>, _: Version) -> Option<Finding> {
         // A volume without a source is an emptyDir.
         fields.map(|(key, _)| key.clone()).next()
     };
-    let (mut bad, mut kinds) = (Vec::new(), BTreeSet::new());
+    let mut bad = Vec::new();
+    let mut kinds = BTreeSet::new();
     for volume in pod.volumes() {
         if let Some(kind) = source(volume).filter(|kind| !RESTRICTED_VOLUMES.contains(&kind.as_str())) {
             bad.push(volume.str_at("name"));
@@ -132,7 +133,8 @@ pub fn seccomp_restricted(pod: &Pod<'_>, version: Version) -> Option<Finding> {
     let of = |c| text(context(c, "seccompProfile/type"));
     let explicit = bad_containers(pod, |c| !of(c).is_empty() && !allowed(of(c)));
     let implicit = bad_containers(pod, |c| of(c).is_empty());
-    let (mut setters, mut values) = (Vec::new(), BTreeSet::new());
+    let mut setters = Vec::new();
+    let mut values = BTreeSet::new();
     if !of_pod.is_empty() && !allowed(of_pod) {
         setters.push("pod".to_owned());
         values.insert(of_pod);

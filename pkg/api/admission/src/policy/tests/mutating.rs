@@ -18,7 +18,8 @@ fn patch(expression: &str) -> Value {
 fn change(policy: &Value) -> Result<Value, String> {
     let world = world("MutatingAdmissionPolicy", policy, &json!({}));
     let policies = MutatingPolicies::new(world, allow(), Arc::new(TwoKinds));
-    let (mut object, mut pass) = (config_map(), Reinvocation::default());
+    let mut object = config_map();
+    let mut pass = Reinvocation::default();
     let (result, _) =
         requested(|a| futures::executor::block_on(policies.mutate(a, Some(&mut object), None, &mut pass)));
     told(result).map(|changed| {
@@ -107,7 +108,8 @@ fn policies_are_reinvoked_after_later_changes() {
         let policy = json!({ "mutations": [count], "reinvocationPolicy": policy });
         let world = world("MutatingAdmissionPolicy", &policy, &json!({}));
         let policies = MutatingPolicies::new(world, allow(), Arc::new(TwoKinds));
-        let (mut object, mut pass) = (config_map(), Reinvocation::default());
+        let mut object = config_map();
+        let mut pass = Reinvocation::default();
         requested(|a| {
             futures::executor::block_on(async {
                 policies.mutate(a, Some(&mut object), None, &mut pass).await.expect("a change");

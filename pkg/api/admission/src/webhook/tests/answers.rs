@@ -12,7 +12,8 @@ async fn told(kind: &str, body: &str, fails_open: bool) -> Result<Value, ApiErro
     let policy = if fails_open { "Ignore" } else { "Fail" };
     let hooks = [hook("a.b.c", &json!({"failurePolicy": policy}))];
     let webhooks = webhooks(&server, [configuration(kind, "c", &hooks)]);
-    let (ask, mut object) = (create(), map());
+    let ask = create();
+    let mut object = map();
     let a = ask.attributes();
     match kind {
         "Mutating" => mutate(&webhooks, &a, &mut object).await.map(|_| object),
@@ -27,7 +28,8 @@ async fn invalid_responses_have_upstreams_errors() {
     let go_struct = "into Go value of type struct { APIVersion string \"json:\\\"apiVersion,omitempty\\\"\"; Kind string \
                      \"json:\\\"kind,omitempty\\\"\" }";
     let both = ["Mutating", "Validating"];
-    let (mutating, validating) = (&both[..1], &both[1..]);
+    let mutating = &both[..1];
+    let validating = &both[1..];
     let patch = encoded(&json!([{"op": "add", "path": "/data/x", "value": "y"}]));
     let ok = || allowed(&json!({}));
     for (kinds, answer, want) in [

@@ -22,10 +22,8 @@ async fn a_review_has_all_fields_of_upstreams() {
     let mut review = server.asked.lock()[0].1.clone();
     let uid = review["request"]["uid"].take();
     assert_eq!(uid.as_str().unwrap().len(), 36);
-    let (kind, resource) = (
-        json!({"group": "apps", "version": "v1", "kind": ""}),
-        json!({"group": "apps", "version": "v1", "resource": "deployments"}),
-    );
+    let kind = json!({"group": "apps", "version": "v1", "kind": ""});
+    let resource = json!({"group": "apps", "version": "v1", "resource": "deployments"});
     let want = json!({
         "apiVersion": "admission.k8s.io/v1beta1", "kind": "AdmissionReview",
         "request": {
@@ -67,7 +65,8 @@ async fn webhooks_are_called_in_order_and_reinvoked_on_request() {
         settings: Default::default(),
     });
     let chain = chain.with_extension(Arc::new(webhooks(&server, configurations)));
-    let (ask, mut object) = (create(), map());
+    let ask = create();
+    let mut object = map();
     let warnings = Mutex::new(Vec::new());
     let warn = |text| warnings.lock().push(text);
     chain.mutate(&Attributes { warn: &warn, ..ask.attributes() }, Some(&mut object), None).await.unwrap();
@@ -86,7 +85,8 @@ async fn webhooks_skip_their_own_configuration_and_unsafe_dry_runs() {
     let a = ask.attributes();
     let error = mutate(&webhooks, &Attributes { dry_run: true, ..a }, &mut map()).await.unwrap_err();
     assert_eq!((error.code(), error.message()), (400, "admission webhook \"idle\" does not support dry run"));
-    let (group, resource) = ("admissionregistration.k8s.io", "validatingadmissionpolicies");
+    let group = "admissionregistration.k8s.io";
+    let resource = "validatingadmissionpolicies";
     assert_eq!(mutate(&webhooks, &Attributes { group, resource, ..a }, &mut map()).await, Ok(false));
     assert_eq!(server.calls(), "");
     assert_eq!(mutate(&webhooks, &a, &mut map()).await, Ok(false));
@@ -137,7 +137,8 @@ async fn a_webhook_gets_the_version_in_its_rules() {
     for (policy, want) in [("Exact", json!({"a": "b"})), ("Equivalent", json!({"a": "b", "x": "y"}))] {
         let hook = hook("a.b.c", &json!({"rules": rules, "matchPolicy": policy}));
         let webhooks = webhooks(&server, [configuration("Mutating", "c", &[hook])]);
-        let (ask, mut object) = (create(), map());
+        let ask = create();
+        let mut object = map();
         let a = Attributes { versions: &TwoVersions, ..ask.attributes() };
         mutate(&webhooks, &a, &mut object).await.unwrap();
         assert_eq!((&object["data"], &object["apiVersion"]), (&want, &json!("v1")), "{policy}");
@@ -196,7 +197,8 @@ async fn warnings_are_limited() {
             Ok(answered(review, response).to_string().into_bytes())
         });
         let webhooks = webhooks(&server, [configuration("Validating", "a", &[hook("a.b.c", &json!({}))])]);
-        let (ask, warnings) = (create(), Mutex::new(Vec::new()));
+        let ask = create();
+        let warnings = Mutex::new(Vec::new());
         let warn = |text: String| warnings.lock().push(text.chars().count());
         webhooks.validate(&Attributes { warn: &warn, ..ask.attributes() }, Some(&map()), None).await.unwrap();
         assert_eq!(warnings.into_inner(), vec![cut; told], "{count} of {length}");

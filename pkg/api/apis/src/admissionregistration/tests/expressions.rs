@@ -37,7 +37,8 @@ fn policies_that_validate_hold_expressions_that_compile() {
     let undeclared = |name: &str, place: &str| {
         format!("compilation failed: ERROR: <input>:{place}: undeclared reference to '{name}' (in container '')")
     };
-    let (no_variables, no_authorizer) = (undeclared("variables", "1:1"), undeclared("authorizer", "1:1"));
+    let no_variables = undeclared("variables", "1:1");
+    let no_authorizer = undeclared("authorizer", "1:1");
     check(
         "validatingadmissionpolicies",
         &base,

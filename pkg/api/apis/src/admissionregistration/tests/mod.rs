@@ -100,14 +100,14 @@ fn rules_match_requests() {
 fn validating_policy_rules() {
     let rows = row(GROUP, "validatingadmissionpolicies");
     let neither = "Required value: validations or auditAnnotations must contain at least one item";
-    let (no_rules, no_notes) = (format!("spec.validations: {neither}"), format!("spec.auditAnnotations: {neither}"));
+    let no_rules = format!("spec.validations: {neither}");
+    let no_notes = format!("spec.auditAnnotations: {neither}");
     let group = format!("spec.paramKind.apiVersion: Invalid value: \"A\": {SUBDOMAIN}");
     let note = |key: &str| json!({ "key": key, "valueExpression": "'x'" });
     let many: Vec<Value> = (0..21).map(|i| note(&format!("k{i}"))).collect();
-    let (set_many, long) = (
-        format!("spec.auditAnnotations = {}", Value::from(many.clone())),
-        format!("spec.auditAnnotations = [{{\"key\":\"a\",\"valueExpression\":\"{}\"}}]", "x".repeat(5 * 1024 + 1)),
-    );
+    let set_many = format!("spec.auditAnnotations = {}", Value::from(many.clone()));
+    let long =
+        format!("spec.auditAnnotations = [{{\"key\":\"a\",\"valueExpression\":\"{}\"}}]", "x".repeat(5 * 1024 + 1));
     let too_many = format!(
         "spec.auditAnnotations: Invalid value: {}: must not have more than 20 auditAnnotations",
         Value::from(many)

@@ -28,7 +28,8 @@ fn names_and_versions() {
             "schema": { "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } } }]);
         (format!("spec.versions = {versions}"), versions)
     };
-    let ((second, _), (same, versions)) = (two("v2"), two("v1"));
+    let (second, _) = two("v2");
+    let (same, versions) = two("v1");
     let twice = format!("spec.versions: Invalid value: {versions}: must contain unique version names");
     let long_warning =
         format!("spec.versions[0].deprecated = true ; spec.versions[0].deprecationWarning = {}", "x".repeat(257));
@@ -126,11 +127,9 @@ fn protected_groups_are_approved() {
     let invalid = format!(
         "{at}: Invalid value: \"yes\": {need} with either a URL or a reason starting with \"unapproved\", {link}"
     );
-    let (reviewed, own, odd) = (
-        format!("{base} ; {at} = https://a.example/1"),
-        format!("{base} ; {at} = unapproved, mine"),
-        format!("{base} ; {at} = yes"),
-    );
+    let reviewed = format!("{base} ; {at} = https://a.example/1");
+    let own = format!("{base} ; {at} = unapproved, mine");
+    let odd = format!("{base} ; {at} = yes");
     check_create(
         definitions(),
         &definition(),

@@ -33,20 +33,16 @@ fn approved() -> Value {
 fn request_rules() {
     let rows = row(GROUP, "certificatesigningrequests");
     let other = base64("-----BEGIN OTHER-----\nAQI=\n-----END OTHER-----");
-    let (not_pem, wrong) = (
-        format!("spec.request = {other}"),
-        format!("spec.request: Invalid value: \"{other}\": PEM block type must be CERTIFICATE REQUEST"),
-    );
+    let not_pem = format!("spec.request = {other}");
+    let wrong = format!("spec.request: Invalid value: \"{other}\": PEM block type must be CERTIFICATE REQUEST");
     let usage = "spec.usages[0]: Unsupported value: \"all\": supported values: \"any\", \"cert sign\", \"client auth\", \
                  \"code signing\", \"content commitment\", \"crl sign\", \"data encipherment\", \"decipher only\", \
                  \"digital signature\", \"email protection\", \"encipher only\", \"ipsec end system\", \"ipsec tunnel\", \
                  \"ipsec user\", \"key agreement\", \"key encipherment\", \"microsoft sgc\", \"netscape sgc\", \"ocsp \
                  signing\", \"s/mime\", \"server auth\", \"signing\", \"timestamping\"";
     let form = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
-    let (one, three) = (
-        format!("spec.signerName: Invalid value: \"nobody\": {form}"),
-        format!("spec.signerName: Invalid value: \"a.example/b/c\": {form}"),
-    );
+    let one = format!("spec.signerName: Invalid value: \"nobody\": {form}");
+    let three = format!("spec.signerName: Invalid value: \"a.example/b/c\": {form}");
     let long = format!("spec.signerName = {}.example/b", ["x".repeat(63).as_str(); 4].join("."));
     let rules: Rules<'_> = &[
         ("", &[]),
@@ -104,11 +100,9 @@ fn only_approvers_approve() {
     let ca = pki::Authority::generate("ca").unwrap();
     let issued = |pem: &str| format!("status.certificate = {}", base64(pem));
     let bundle = issued(&ca.cert_pem());
-    let (key, headers, broken) = (
-        issued("-----BEGIN KEY-----\nAQI=\n-----END KEY-----\n"),
-        issued("-----BEGIN CERTIFICATE-----\na: b\n\nAQI=\n-----END CERTIFICATE-----\n"),
-        issued("-----BEGIN CERTIFICATE-----\nAQI=\n-----END CERTIFICATE-----\n"),
-    );
+    let key = issued("-----BEGIN KEY-----\nAQI=\n-----END KEY-----\n");
+    let headers = issued("-----BEGIN CERTIFICATE-----\na: b\n\nAQI=\n-----END CERTIFICATE-----\n");
+    let broken = issued("-----BEGIN CERTIFICATE-----\nAQI=\n-----END CERTIFICATE-----\n");
     let status: Rules<'_> = &[
         (&bundle, &[]),
         (
@@ -197,13 +191,11 @@ fn bundle_rules() {
         "spec": { "signerName": "a.example/b", "trustBundle": ca.cert_pem() } });
     let set = |text: &str| format!("spec.trustBundle = {}", json!(text));
     let omitted = |why: &str| format!("spec.trustBundle: Invalid value: \"<value omitted>\": {why}");
-    let (twice, large, key, empty, leaf) = (
-        set(&(ca.cert_pem() + &ca.cert_pem())),
-        set(&"x".repeat(1024 * 1024 + 1)),
-        set("-----BEGIN KEY-----\nAQI=\n-----END KEY-----\n"),
-        set("nothing"),
-        set(&leaf),
-    );
+    let twice = set(&(ca.cert_pem() + &ca.cert_pem()));
+    let large = set(&"x".repeat(1024 * 1024 + 1));
+    let key = set("-----BEGIN KEY-----\nAQI=\n-----END KEY-----\n");
+    let empty = set("nothing");
+    let leaf = set(&leaf);
     let broken = set("-----BEGIN CERTIFICATE-----\nAQI=\n-----END CERTIFICATE-----\n");
     let headers = set("-----BEGIN CERTIFICATE-----\na: b\n\nAQI=\n-----END CERTIFICATE-----\n");
     let rules: Rules<'_> = &[

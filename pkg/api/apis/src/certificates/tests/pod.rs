@@ -22,16 +22,16 @@ fn request_rules() {
     let rows = row(GROUP, "podcertificaterequests");
     let long = format!("spec.podUID = {}", "x".repeat(129));
     let large = base64(vec![0; 10 * 1024 + 1]);
-    let (set_large, forged) = (format!("spec.stubPKCS10Request = {large}"), {
+    let set_large = format!("spec.stubPKCS10Request = {large}");
+    let forged = {
         let mut der = pki::inspect::pem_blocks(CSR).remove(0).der;
         let middle = der.len() / 3;
         der[middle] ^= 1;
         base64(der)
-    });
-    let (set_forged, want_forged) = (
-        format!("spec.stubPKCS10Request = {forged}"),
-        format!("spec.stubPKCS10Request: Invalid value: \"{forged}\": could not verify proof-of-possession signature"),
-    );
+    };
+    let set_forged = format!("spec.stubPKCS10Request = {forged}");
+    let want_forged =
+        format!("spec.stubPKCS10Request: Invalid value: \"{forged}\": could not verify proof-of-possession signature");
     let rules: Rules<'_> = &[
         ("", &[]),
         ("spec.signerName = null", &["spec.signerName: Required value"]),
@@ -100,7 +100,8 @@ fn condition(kind: &str) -> Value {
 #[test]
 fn a_status_goes_to_one_end() {
     let rows = row(GROUP, "podcertificaterequests");
-    let (denied, issued) = (condition("Denied"), condition("Issued"));
+    let denied = condition("Denied");
+    let issued = condition("Issued");
     let set = |list: Value| format!("status.conditions = {list}");
     let both = set(json!([denied, issued]));
     let odd = set(json!([condition("Odd")]));
@@ -203,7 +204,8 @@ fn an_issued_chain_fits_the_request() {
     let errors = check(&format!("status.certificateChain = {}", json!(other)), now);
     assert!(errors[0].ends_with("leaf certificate was not issued to the requested public key"), "{errors:?}");
     let block = |label: &str| format!("-----BEGIN {label}-----\nAQI=\n-----END {label}-----\n");
-    let (key, broken) = (block("KEY"), block("CERTIFICATE"));
+    let key = block("KEY");
+    let broken = block("CERTIFICATE");
     for (chain, why) in [
         (key.clone(), "issued certificate chain must consist entirely of CERTIFICATE PEM blocks"),
         (broken.clone(), "leaf certificate does not parse as valid X.509"),

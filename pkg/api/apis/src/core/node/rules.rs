@@ -57,7 +57,8 @@ fn fixed(errors: &mut ErrorList, spec: &Value, before: &Value) {
         Error::forbidden(&Path::new("spec").child(field), why)
     };
     // Reports one error per changed network, or a single one if their number changed.
-    let (list, old) = (spec.list("podCIDRs"), before.list("podCIDRs"));
+    let list = spec.list("podCIDRs");
+    let old = before.list("podCIDRs");
     let changes = match list.len() == old.len() {
         true => list.iter().zip(old).filter(|(new, old)| new != old).count(),
         false => usize::from(!old.is_empty()),

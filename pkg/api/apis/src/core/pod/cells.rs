@@ -21,7 +21,8 @@ pub const COLUMNS: &[Column] = &[
 
 pub fn cells(pod: &Object, now: i64) -> Vec<Value> {
     let view = View::of(pod);
-    let (spec, status) = (pod.field("spec"), pod.field("status"));
+    let spec = pod.field("spec");
+    let status = pod.field("status");
     let restarts = match view.last_restart {
         "" => view.restarts.to_string(),
         _ if view.restarts == 0 => "0".to_owned(),
@@ -65,7 +66,8 @@ struct View<'a> {
 
 impl<'a> View<'a> {
     fn of(pod: &'a Object) -> Self {
-        let (spec, status) = (pod.field("spec"), pod.field("status"));
+        let spec = pod.field("spec");
+        let status = pod.field("status");
         let sidecars = spec.list("initContainers").iter().filter(|c| is_sidecar(c)).count();
         let mut view = Self {
             reason: base_reason(status),

@@ -134,7 +134,8 @@ fn validate(pod: &Object) -> ErrorList {
 /// Rules for creation and for every change.
 fn validate_common(pod: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (at, spec) = (Path::new("spec"), pod.field("spec"));
+    let at = Path::new("spec");
+    let spec = pod.field("spec");
     let annotations = pod.field("metadata").field("annotations");
     if !annotations.is_null() {
         annotations::validate(&mut errors, &annotations_path(), annotations, spec);

@@ -35,7 +35,8 @@ struct Sums {
 
 impl Sums {
     fn add(&mut self, resources: &Value) {
-        let (requests, limits) = (positive(resources, "requests"), positive(resources, "limits"));
+        let requests = positive(resources, "requests");
+        let limits = positive(resources, "limits");
         self.requests.iter_mut().zip(requests).for_each(|(sum, amount)| *sum += amount);
         self.limits.iter_mut().zip(limits).for_each(|(sum, amount)| *sum += amount);
         self.every_limit &= !limits.contains(&Quantity::ZERO);

@@ -100,7 +100,8 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
 
 /// Pod-level resources can only change in CPU and memory, and cannot be removed.
 fn pod_level(errors: &mut ErrorList, at: &Path, new: &Value, old: &Value) {
-    let (now, before) = (new.field("resources"), old.field("resources"));
+    let now = new.field("resources");
+    let before = old.field("resources");
     if !before.is_null() && now.is_null() {
         errors.push(Error::forbidden(&at.child("resources"), "pod-level resources cannot be removed"));
         return;

@@ -50,7 +50,9 @@ fn keep_generations(new: &mut Object, old: &Object) {
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
     let at = Path::new("status");
-    let (spec, status, before) = (new.field("spec"), new.field("status"), old.field("status"));
+    let spec = new.field("spec");
+    let status = new.field("status");
+    let before = old.field("status");
     let noted = new.field("metadata").field("annotations");
     let noted_before = old.field("metadata").field("annotations");
     annotations::validate_update(&mut errors, &annotations_path(), noted, noted_before);

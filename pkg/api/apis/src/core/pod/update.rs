@@ -17,7 +17,8 @@ const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].imag
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = validate_common(new);
     annotation_changes(&mut errors, new, old);
-    let (new, old) = (new.field("spec"), old.field("spec"));
+    let new = new.field("spec");
+    let old = old.field("spec");
     let at = Path::new("spec");
     for list in ["containers", "initContainers"] {
         if new.list(list).len() != old.list(list).len() {
@@ -47,7 +48,8 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
 }
 
 fn annotation_changes(errors: &mut ErrorList, new: &Object, old: &Object) {
-    let (new, old) = (new.field("metadata"), old.field("metadata"));
+    let new = new.field("metadata");
+    let old = old.field("metadata");
     annotations::validate_update(errors, &annotations_path(), new.field("annotations"), old.field("annotations"));
 }
 
@@ -205,7 +207,8 @@ pub fn validate_ephemeral(new: &Object, old: &Object) -> ErrorList {
     let mut errors = validate_common(new);
     annotation_changes(&mut errors, new, old);
     let at = Path::new("spec").child("ephemeralContainers");
-    let (new, old) = (new.field("spec"), old.field("spec"));
+    let new = new.field("spec");
+    let old = old.field("spec");
     for before in old.list("ephemeralContainers") {
         let name = before.text("name");
         let why = match new.list("ephemeralContainers").iter().find(|c| c.text("name") == name) {

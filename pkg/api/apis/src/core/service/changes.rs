@@ -11,7 +11,8 @@ use crate::tree::Tree;
 pub fn update(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
     let at = Path::new("spec");
-    let (spec, before) = (new.field("spec"), old.field("spec"));
+    let spec = new.field("spec");
+    let before = old.field("spec");
     validate(&mut errors, &at, spec, before);
     check_service(&mut errors, new, before);
     errors
@@ -42,7 +43,8 @@ fn validate(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Value) {
 }
 
 fn cluster_ips(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Value) {
-    let (list, old) = (spec.list("clusterIPs"), before.list("clusterIPs"));
+    let list = spec.list("clusterIPs");
+    let old = before.list("clusterIPs");
     let mut refuse = |i: usize, why: &str| {
         let value = spec.field("clusterIPs").clone();
         errors.push(Error::invalid(&at.child("clusterIPs").index(i), value, why));
@@ -70,7 +72,8 @@ fn released(errors: &mut ErrorList, at: &Path, spec: &Value, what: &str) {
 
 /// Upstream always names the first family, and shows addresses if the numbers of families differ.
 fn families(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Value) {
-    let (list, old) = (spec.list("ipFamilies"), before.list("ipFamilies"));
+    let list = spec.list("ipFamilies");
+    let old = before.list("ipFamilies");
     let mut refuse = |field: &str, why: &str| {
         errors.push(Error::invalid(&at.child("ipFamilies").index(0), spec.field(field).clone(), why));
     };

@@ -31,7 +31,8 @@ pub fn settle(service: &mut Object, old: Option<&Object>, served: &[Family]) -> 
         return ErrorList::new();
     }
     prepare(spec, old);
-    let (at, mut faults) = (Path::new("spec"), ErrorList::new());
+    let at = Path::new("spec");
+    let mut faults = ErrorList::new();
     validate::cluster_ips(&mut faults, &at, service.field("spec"), old);
     if !faults.is_empty() {
         // Validation reports them, with all others.
@@ -113,7 +114,8 @@ fn check_policy(at: &Path, spec: &Value, old: &Value) -> ErrorList {
     for (field, one, several) in
         [("clusterIPs", "cluster IP", "cluster IPs"), ("ipFamilies", "IP family", "IP families")]
     {
-        let (now, before) = (spec.list(field).len(), old.list(field).len());
+        let now = spec.list(field).len();
+        let before = old.list(field).len();
         let why = match policy {
             "SingleStack" if now == 2 => {
                 format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {several} are specified")

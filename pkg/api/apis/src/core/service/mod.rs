@@ -120,7 +120,8 @@ fn warnings(service: &Object, _old: Option<&Object>) -> Vec<String> {
     let spec = service.field("spec");
     let mut warnings = Vec::new();
     if service.field("metadata").field("annotations").has(validate::TOPOLOGY_HINTS) {
-        let (old, new) = (validate::TOPOLOGY_HINTS, validate::TOPOLOGY_MODE);
+        let old = validate::TOPOLOGY_HINTS;
+        let new = validate::TOPOLOGY_MODE;
         warnings.push(format!("annotation {old} is deprecated, please use {new} instead"));
     }
     if spec.text("clusterIP") == "None" {
@@ -173,7 +174,8 @@ fn cells(service: &Object, now: i64) -> Vec<Value> {
 }
 
 fn port_text(port: &Value) -> String {
-    let (number, protocol) = (port.int("port").unwrap_or(0), port.text("protocol"));
+    let number = port.int("port").unwrap_or(0);
+    let protocol = port.text("protocol");
     match port.int("nodePort").filter(|n| *n > 0) {
         Some(node) => format!("{number}:{node}/{protocol}"),
         None => format!("{number}/{protocol}"),

@@ -26,7 +26,8 @@ pub fn service(service: &Object) -> ErrorList {
 
 /// `before` is the spec before an update, whose addresses may stay unchanged.
 pub fn check_service(errors: &mut ErrorList, service: &Object, before: &Value) {
-    let (at, spec) = (Path::new("spec"), service.field("spec"));
+    let at = Path::new("spec");
+    let spec = service.field("spec");
     topology_annotations(errors, service.field("metadata").field("annotations"));
     let kind = spec.text("type");
     if spec.list("ports").is_empty() && !is_headless(spec) && kind != "ExternalName" {
@@ -125,7 +126,8 @@ fn ports(errors: &mut ErrorList, at: &Path, spec: &Value) {
 
 fn affinity(errors: &mut ErrorList, at: &Path, spec: &Value) {
     check::choice(errors, at, spec, "sessionAffinity", &["ClientIP", "None"]);
-    let (at, config) = (at.child("sessionAffinityConfig"), spec.field("sessionAffinityConfig"));
+    let at = at.child("sessionAffinityConfig");
+    let config = spec.field("sessionAffinityConfig");
     match spec.text("sessionAffinity") {
         "ClientIP" => {
             let seconds_at = || at.child("clientIP").child("timeoutSeconds");
@@ -151,7 +153,8 @@ fn affinity(errors: &mut ErrorList, at: &Path, spec: &Value) {
 
 /// Checks `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy`, which must be consistent.
 pub fn cluster_ips(errors: &mut ErrorList, at: &Path, spec: &Value, before: &Value) {
-    let (list_at, list) = (at.child("clusterIPs"), spec.field("clusterIPs"));
+    let list_at = at.child("clusterIPs");
+    let list = spec.field("clusterIPs");
     let ips: Vec<&str> = spec.texts("clusterIPs").collect();
     match (spec.text("clusterIP"), ips.first()) {
         ("", Some(_)) => {
@@ -198,7 +201,8 @@ fn families(errors: &mut ErrorList, at: &Path, spec: &Value) {
 
 /// Checks each of `clusterIPs`. Returns false if one is invalid, because they cannot be compared with each other then.
 fn legal_ips(errors: &mut ErrorList, list_at: &Path, spec: &Value, before: &Value) -> bool {
-    let (start, count) = (errors.len(), spec.list("clusterIPs").len());
+    let start = errors.len();
+    let count = spec.list("clusterIPs").len();
     let kept: Vec<&str> = before.texts("clusterIPs").collect();
     for (i, ip) in spec.texts("clusterIPs").enumerate() {
         if (i, ip) != (0, "None") {

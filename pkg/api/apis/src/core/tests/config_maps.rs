@@ -10,7 +10,8 @@ fn map() -> Value {
 
 #[test]
 fn keys_and_sizes() {
-    let (limit, above) = ("x".repeat(1024 * 1024), "x".repeat(1024 * 1024 + 1));
+    let limit = "x".repeat(1024 * 1024);
+    let above = "x".repeat(1024 * 1024 + 1);
     check_create(
         row("", "configmaps"),
         &map(),

@@ -11,7 +11,8 @@ fn node() -> Value {
 #[test]
 fn taints() {
     let taint = |effect: &str| format!("{{\"key\":\"a\",\"value\":\"b\",\"effect\":\"{effect}\"}}");
-    let (run, schedule) = (taint("NoExecute"), taint("NoSchedule"));
+    let run = taint("NoExecute");
+    let schedule = taint("NoSchedule");
     check_create(
         row("", "nodes"),
         &node(),

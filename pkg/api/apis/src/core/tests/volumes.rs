@@ -231,7 +231,8 @@ fn a_phase_has_the_time_of_its_beginning() {
         volume["status"] = json!({ "phase": phase, "lastPhaseTransitionTime": since });
         volume
     };
-    let (first, second) = ("2020-01-01T00:00:00Z", "2021-01-01T00:00:00Z");
+    let first = "2020-01-01T00:00:00Z";
+    let second = "2021-01-01T00:00:00Z";
     for (after, since, kept) in [
         ("Pending", first, true),
         ("Pending", second, true),

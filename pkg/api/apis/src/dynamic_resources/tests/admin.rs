@@ -22,10 +22,8 @@ fn a_namespace_is_marked_for_them() {
     let check = rows.strategy.validate_in_namespace.unwrap();
     let marked = json!({ "metadata": { "labels": { "resource.kubernetes.io/admin-access": "true" } } });
     let plain = json!({ "metadata": {} });
-    let (asked, given) = (
-        format!("spec.devices.requests[0].adminAccess: {WHY}"),
-        format!("status.allocation.devices.results[1].adminAccess: {WHY}"),
-    );
+    let asked = format!("spec.devices.requests[0].adminAccess: {WHY}");
+    let given = format!("status.allocation.devices.results[1].adminAccess: {WHY}");
     for (old, new, namespace, want) in [
         (None, "", &plain, None),
         (None, ASK, &marked, None),

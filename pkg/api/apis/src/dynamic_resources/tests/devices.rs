@@ -15,19 +15,15 @@ fn slice() -> Value {
 fn slice_rules() {
     let rows = row(GROUP, "resourceslices");
     let one_of = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
-    let (none, both) = (
-        format!("spec: Required value: {one_of}"),
-        format!("spec: Invalid value: \"{{`nodeName`, `allNodes`}}\": {one_of}, but multiple fields are set"),
-    );
+    let none = format!("spec: Required value: {one_of}");
+    let both = format!("spec: Invalid value: \"{{`nodeName`, `allNodes`}}\": {one_of}, but multiple fields are set");
     let devices = format!("spec.devices = {}", many(129, &json!({})));
     let mut tainted = many(65, &json!({}));
     tainted[0]["taints"] = json!([{ "key": "a", "effect": "NoSchedule" }]);
     let tainted = format!("spec.devices = {tainted}");
     let counters = json!({ "counters": { "memory": { "value": "8Gi" } } });
-    let (sets, too_many_sets) = (
-        format!("spec.devices = null ; spec.sharedCounters = {}", many(8, &counters)),
-        format!("spec.devices = null ; spec.sharedCounters = {}", many(9, &counters)),
-    );
+    let sets = format!("spec.devices = null ; spec.sharedCounters = {}", many(8, &counters));
+    let too_many_sets = format!("spec.devices = null ; spec.sharedCounters = {}", many(9, &counters));
     let rules: Rules<'_> = &[
         ("", &[]),
         ("spec.driver = null", &["spec.driver: Required value"]),
@@ -261,10 +257,8 @@ fn devices_are_somewhere() {
     crate::testing::change(&mut each, "spec.nodeName = null ; spec.perDeviceNodeSelection = true");
     let one_of = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is set \
                   to true in the ResourceSlice spec";
-    let (none, both) = (
-        format!("spec.devices[0]: Required value: {one_of}"),
-        format!("spec.devices[0]: Invalid value: \"{{`nodeName`, `allNodes`}}\": {one_of}"),
-    );
+    let none = format!("spec.devices[0]: Required value: {one_of}");
+    let both = format!("spec.devices[0]: Invalid value: \"{{`nodeName`, `allNodes`}}\": {one_of}");
     let rules: Rules<'_> = &[
         ("spec.devices[0].nodeName = n1", &[]),
         ("", &[&none]),

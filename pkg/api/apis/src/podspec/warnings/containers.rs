@@ -82,7 +82,8 @@ fn profiles(warnings: &mut Vec<String>, spec: &PodSpec<'_>, container: &Containe
     if !annotated.annotations.is_object() {
         return;
     }
-    let (name, context) = (text(container.name), container.security_context);
+    let name = text(container.name);
+    let context = container.security_context;
     let seccomp = format!("{SECCOMP_CONTAINER}{name}");
     annotated.check(warnings, &seccomp, context, "seccompProfile", "non-functional in v1.27+");
     if annotated.is_template() || !annotated.says_what_the_pod_says(spec, name) {
@@ -94,7 +95,8 @@ fn profiles(warnings: &mut Vec<String>, spec: &PodSpec<'_>, container: &Containe
 fn duplicate_env(warnings: &mut Vec<String>, at: impl Fn() -> Path, list: &[Value]) {
     let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
     for (i, env) in list.iter().enumerate() {
-        let (name, value) = (env.text("name"), env.text("value"));
+        let name = env.text("name");
+        let value = env.text("value");
         let Some(earlier) = seen.insert(name, value) else { continue };
         // A value that extends the previous one repeats the name intentionally.
         let own = format!("$({name})");
@@ -134,10 +136,13 @@ struct Ports<'a> {
 
 impl<'a> Ports<'a> {
     fn add(&mut self, port: Port<'a>) {
-        let (number, protocol) = (port.port.int("containerPort").unwrap_or(0), port.port.text("protocol"));
+        let number = port.port.int("containerPort").unwrap_or(0);
+        let protocol = port.port.text("protocol");
         let host = port.host();
         if !host.1.is_empty() && host.0 == 0 {
-            let (at, name, ip) = (port.path(self.spec_at), port.port.text("name"), host.1);
+            let at = port.path(self.spec_at);
+            let name = port.port.text("name");
+            let ip = host.1;
             self.warnings.push(format!(
                 "{at}: hostIP set without hostPort: {{Name:{name} HostPort:0 ContainerPort:{number} \
                  Protocol:{protocol} HostIP:{ip}}}"
@@ -151,7 +156,8 @@ impl<'a> Ports<'a> {
                 ((a, ip), (b, other_ip)) if a == b && ip.is_empty() != other_ip.is_empty() => "dangerously ambiguous",
                 _ => continue,
             };
-            let (at, other_at) = (port.path(self.spec_at), other.path(self.spec_at));
+            let at = port.path(self.spec_at);
+            let other_at = other.path(self.spec_at);
             self.warnings.push(format!("{at}: {problem} port definition with {other_at}"));
         }
         others.push(port);

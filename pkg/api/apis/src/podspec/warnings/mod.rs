@@ -88,7 +88,8 @@ const OLD_ANNOTATIONS: &[(&str, &str, &str)] = &[
 /// Warnings about a pod, or about a pod template at `at`.
 fn meta_and_spec(warnings: &mut Vec<String>, at: &Path, template: &Value) {
     let annotated = containers::Annotated::of(at, template);
-    let (at, spec) = (at.child("spec"), &PodSpec::of(template.field("spec")));
+    let at = at.child("spec");
+    let spec = &PodSpec::of(template.field("spec"));
     labels_of_nodes(warnings, &at, spec);
     for (key, since, field) in OLD_ANNOTATIONS {
         if annotated.annotations.has(key) {
@@ -195,7 +196,8 @@ fn null_selectors(warnings: &mut Vec<String>, spec_at: &Path, affinity: &Value) 
     }
     let at = spec_at.child("affinity");
     for list in ["podAffinity", "podAntiAffinity"] {
-        let (at, affinity) = (at.child(list), affinity.field(list));
+        let at = at.child(list);
+        let affinity = affinity.field(list);
         let required = "requiredDuringSchedulingIgnoredDuringExecution";
         for (i, term) in affinity.list(required).iter().enumerate() {
             null_selector(warnings, &at.child(required).index(i), term);

@@ -99,7 +99,8 @@ fn overlapping_paths(warnings: &mut Vec<String>, volume: &Value) {
         let hit = earlier.filter(|other| contains(other.path, file.path) || contains(file.path, other.path));
         let others: Vec<String> = hit.take(10).map(ToString::to_string).collect();
         if !others.is_empty() {
-            let (name, others) = (volume.text("name"), others.join(", "));
+            let name = volume.text("name");
+            let others = others.join(", ");
             warnings.push(format!("volume {name:?} ({what}): overlapping paths: {file} with {others}"));
         }
     }

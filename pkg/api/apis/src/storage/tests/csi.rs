@@ -75,10 +75,8 @@ fn node_rules() {
     let driver = json!({ "name": "d.example", "nodeID": "i", "topologyKeys": ["zone"], "allocatable": { "count": 1 } });
     let base = json!({ "metadata": { "name": "n" }, "spec": { "drivers": [driver] } });
     let id = "x".repeat(257);
-    let (long, too_long) = (
-        format!("spec.drivers[0].nodeID = {id}"),
-        format!("spec.drivers[0].nodeID: Invalid value: \"{id}\": must be 256 characters or less"),
-    );
+    let long = format!("spec.drivers[0].nodeID = {id}");
+    let too_long = format!("spec.drivers[0].nodeID: Invalid value: \"{id}\": must be 256 characters or less");
     let bad_key = format!("spec.drivers[0]: Invalid value: \"a b\": {QUALIFIED}");
     let rules: Rules<'_> = &[
         ("", &[]),

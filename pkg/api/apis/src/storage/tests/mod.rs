@@ -19,7 +19,8 @@ fn many_parameters(count: usize, size: usize) -> String {
 fn class_rules() {
     let rows = row(GROUP, "storageclasses");
     let base = json!({ "metadata": { "name": "fast" }, "provisioner": "a.example/B" });
-    let (many, large) = (many_parameters(513, 1), many_parameters(2, 128 * 1024));
+    let many = many_parameters(513, 1);
+    let large = many_parameters(2, 128 * 1024);
     let bad_name = format!("provisioner: Invalid value: \"a b\": {QUALIFIED}");
     let bad_key = format!("allowedTopologies[0].matchLabelExpressions[0].key: Invalid value: \"a b\": {QUALIFIED}");
     let rules: Rules<'_> = &[
@@ -110,13 +111,11 @@ fn attachment_rules() {
     let base = json!({ "metadata": { "name": "a" },
         "spec": { "attacher": "d.example", "nodeName": "n", "source": source } });
     let subdomain = "{subdomain}";
-    let (node, volume) = (
-        format!("spec.nodeName: Invalid value: \"N\": {subdomain}"),
-        format!("spec.source.persistentVolumeName: Invalid value: \"PV\": {subdomain}"),
-    );
+    let node = format!("spec.nodeName: Invalid value: \"N\": {subdomain}");
+    let volume = format!("spec.source.persistentVolumeName: Invalid value: \"PV\": {subdomain}");
     let one_of = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
-    let (both, neither) =
-        (format!("spec.source: Forbidden: {one_of}"), format!("spec.source: Required value: {one_of}"));
+    let both = format!("spec.source: Forbidden: {one_of}");
+    let neither = format!("spec.source: Required value: {one_of}");
     let rules: Rules<'_> = &[
         ("", &[]),
         ("spec.attacher = null", &["spec.attacher: Required value", "spec.attacher: Required value"]),
@@ -209,7 +208,8 @@ fn migration_rules() {
             format!("status.resourceVersion: Invalid value: {version:?}: field is immutable"),
         ]
     };
-    let (text, negative) = (malformed("x"), malformed("-1"));
+    let text = malformed("x");
+    let negative = malformed("-1");
     check_status(
         rows,
         &old,

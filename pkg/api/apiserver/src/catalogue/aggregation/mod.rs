@@ -101,7 +101,8 @@ pub const USAGE_RESOURCES: [(&str, &str, bool); 2] = [("nodes", "NodeMetrics", f
 
 /// This server's own `metrics.k8s.io`, until another server registers it.
 fn usage() -> Remote {
-    let (group, version) = ("metrics.k8s.io", "v1beta1");
+    let group = "metrics.k8s.io";
+    let version = "v1beta1";
     let resources = USAGE_RESOURCES.map(|(name, kind, namespaced)| {
         json!({
             "resource": name, "responseKind": { "group": group, "version": version, "kind": kind },

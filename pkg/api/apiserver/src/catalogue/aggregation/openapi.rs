@@ -23,7 +23,8 @@ impl Foreign {
     pub fn read(text: &[u8], tag: String, group: &str, version: &str) -> Option<Self> {
         let mut document: Value = serde_json::from_slice(text).ok().filter(|read: &Value| read["swagger"] == "2.0")?;
         let Value::Object(mut paths) = document["paths"].take() else { return None };
-        let (own, all) = (format!("/apis/{group}/{version}/"), format!("/apis/{group}/"));
+        let own = format!("/apis/{group}/{version}/");
+        let all = format!("/apis/{group}/");
         paths.retain(|path, _| path.starts_with(&own) || *path == all);
         if let Value::Object(parameters) = &document["parameters"] {
             paths.values_mut().for_each(|path| resolve(path, parameters));

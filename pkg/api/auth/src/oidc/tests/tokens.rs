@@ -113,7 +113,9 @@ fn told(issuers: &Issuers, token: &str) -> String {
 #[tokio::test]
 async fn all_signature_algorithms_work() {
     let site = Arc::new(Site::default());
-    let (rsa, p256, p384) = (Signer::rsa("r"), Signer::p256("e"), Signer::p384("f"));
+    let rsa = Signer::rsa("r");
+    let p256 = Signer::p256("e");
+    let p384 = Signer::p384("f");
     site.publish(A, &[&rsa, &p256, &p384]);
     let issuers = issuers(&site, &checked(&[A]));
     issuers.reach().await.unwrap();
@@ -217,9 +219,12 @@ async fn audience_and_expiry_are_checked() {
 #[tokio::test(start_paused = true)]
 async fn keys_are_rotated() {
     let site = Arc::new(Site::default());
-    let (old, new) = (Signer::p256("old"), Signer::p256("new"));
+    let old = Signer::p256("old");
+    let new = Signer::p256("new");
     let token = |key: &Signer| key.sign("ES256", json!({}), &claims(A));
-    let (first, second, unknown) = (token(&old), token(&new), token(&Signer::p256("x")));
+    let first = token(&old);
+    let second = token(&new);
+    let unknown = token(&Signer::p256("x"));
     let issuers = issuers(&site, &checked(&[A]));
 
     assert_eq!(told(&issuers, &first), "oidc: authenticator not initialized");
@@ -256,7 +261,8 @@ async fn keys_are_rotated() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_discovery_documents_are_refused() {
-    let (site, key) = (Arc::new(Site::default()), Signer::p256("e"));
+    let site = Arc::new(Site::default());
+    let key = Signer::p256("e");
     let discovery = format!("{A}/.well-known/openid-configuration");
     let keys = format!("{A}/keys");
     for (url, page, want) in [
@@ -291,11 +297,13 @@ async fn invalid_discovery_documents_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unresponsive_issuer_delays_no_other() {
-    let (site, key) = (Arc::new(Site::default()), Signer::p256("e"));
+    let site = Arc::new(Site::default());
+    let key = Signer::p256("e");
     site.publish(A, &[&key]);
     site.change(&format!("{B}/.well-known/openid-configuration"), Value::Null);
     let issuers = issuers(&site, &checked(&[B, A]));
-    let (silent, good) = (key.sign("ES256", json!({}), &claims(B)), key.sign("ES256", json!({}), &claims(A)));
+    let silent = key.sign("ES256", json!({}), &claims(B));
+    let good = key.sign("ES256", json!({}), &claims(A));
     let waiting = issuers.learn(&silent);
     tokio::pin!(waiting);
     assert!(tokio::time::timeout(Duration::from_secs(1), &mut waiting).await.is_err());
@@ -306,12 +314,14 @@ async fn an_unresponsive_issuer_delays_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_configuration_applies_once_its_issuers_respond() {
-    let (site, key) = (Arc::new(Site::default()), Signer::p256("e"));
+    let site = Arc::new(Site::default());
+    let key = Signer::p256("e");
     site.publish(A, &[&key]);
     let issuers = issuers(&site, &checked(&[A]));
     issuers.reach().await.unwrap();
     site.asked();
-    let (first, second) = (key.sign("ES256", json!({}), &claims(A)), key.sign("ES256", json!({}), &claims(B)));
+    let first = key.sign("ES256", json!({}), &claims(A));
+    let second = key.sign("ES256", json!({}), &claims(B));
 
     let minute = Duration::from_secs(60);
     let why = issuers.replace(&checked(&[B]), minute).await.unwrap_err().to_string();

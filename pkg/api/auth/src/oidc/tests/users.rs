@@ -137,11 +137,9 @@ fn expressions_map_claims() {
     let missing = |name: &str| format!("expression 'claims.{name}' resulted in error: no such key: {name}");
     let none = "n/i [system:authenticated] {\"example.org/b\": [\"b\"]}";
     let no_texts = "expression must return a string or a list of strings";
-    let (name, group, uid) = (
-        "error evaluating username claim expression: ",
-        "error evaluating group claim expression: ",
-        "error evaluating uid claim expression: ",
-    );
+    let name = "error evaluating username claim expression: ";
+    let group = "error evaluating group claim expression: ";
+    let uid = "error evaluating uid claim expression: ";
     check(
         &mapping,
         &[
@@ -200,8 +198,8 @@ fn validation_rules_are_applied() {
         claims[name] = value;
         claims
     };
-    let (claim, user) =
-        ("error evaluating claim validation expression: ", "error evaluating user info validation rule: ");
+    let claim = "error evaluating claim validation expression: ";
+    let user = "error evaluating user info validation rule: ";
     let missing = json!({ "sub": "j", "hd": "example.com", "iat": 1, "exp": 2 });
     check(
         &mapping,

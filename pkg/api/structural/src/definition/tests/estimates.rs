@@ -246,7 +246,8 @@ fn numbers_or_texts_are_both() {
 
 #[test]
 fn what_is_in_each_other_is_walked() {
-    let (ten_texts, ten_values) = (limited(list(&of("string")), 10), limited(map(&of("string")), 10));
+    let ten_texts = limited(list(&of("string")), 10);
+    let ten_values = limited(map(&of("string")), 10);
     let ten_items = limited(list(&fields(json!({ "k": of("string"), "v": of("string") }))), 10);
     check(
         &fields(json!({

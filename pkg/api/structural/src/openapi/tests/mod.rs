@@ -54,10 +54,12 @@ fn assert_same(got: &Value, want: &Value) {
 
 #[test]
 fn documents_say_what_those_of_upstream_say() {
-    let (gadgets, shared) = (read(GADGETS), Shared::new(&read(APPS)));
+    let gadgets = read(GADGETS);
+    let shared = Shared::new(&read(APPS));
     let specs: Vec<&Value> = gadgets.list("specs").iter().collect();
     for version in ["v1", "v1beta1"] {
-        let (document, want) = (v3(&shared, &specs, version), gadgets.field(version));
+        let document = v3(&shared, &specs, version);
+        let want = gadgets.field(version);
         assert_same(document.field("paths"), want.field("paths"));
         let schemas = document.field("components").field("schemas");
         let own = schemas.as_object().into_iter().flatten().filter(|(name, _)| name.starts_with("dev."));
@@ -71,9 +73,11 @@ fn documents_say_what_those_of_upstream_say() {
 
 #[test]
 fn what_v2_cannot_say_is_left_out() {
-    let (gadgets, shared) = (read(GADGETS), Shared::new(&read(APPS)));
+    let gadgets = read(GADGETS);
+    let shared = Shared::new(&read(APPS));
     let specs: Vec<&Value> = gadgets.list("specs").iter().collect();
-    let (added, want) = (v2(&shared, &specs), gadgets.field("v2"));
+    let added = v2(&shared, &specs);
+    let want = gadgets.field("v2");
     assert_same(added.field("definitions"), want.field("definitions"));
     let paths: Vec<&str> = added.entries("paths").map(|(path, _)| path).collect();
     assert_eq!(paths, want.texts("paths").collect::<Vec<_>>());

@@ -18,7 +18,8 @@ use crate::status::{ApiError, ApiResult};
 
 #[test]
 fn cases_of_the_tables() {
-    let (mut count, mut failures) = (0, Vec::new());
+    let mut count = 0;
+    let mut failures = Vec::new();
     for (table, text) in TABLES {
         for case in decode_yaml_documents(text).unwrap_or_else(|e| panic!("{table}: {e}")) {
             let name = case.str_at("name");

@@ -89,7 +89,8 @@ impl Spares {
     }
 
     fn on_node(&self, change: &Change<Node>) {
-        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let old = change.old.as_deref();
+        let new = change.new.as_deref();
         if old.is_some_and(is_lost) != new.is_some_and(is_lost) {
             for pod in self.pods_by_node.get(&change.key.name) {
                 if let Some(set) = pod.controller().filter(|owner| owner.kind == "ReplicaSet") {

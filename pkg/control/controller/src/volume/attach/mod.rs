@@ -78,9 +78,12 @@ struct Attacher {
 
 pub async fn run(context: Context) -> Result<(), Error> {
     let informers = &context.informers;
-    let (pods, claims) = (informers.get::<SlimPod>(Scope::all()), informers.get::<Claim>(Scope::all()));
-    let (volumes, drivers) = (informers.get::<Volume>(Scope::all()), informers.get::<CSIDriver>(Scope::all()));
-    let (nodes, attachments) = (informers.get::<Node>(Scope::all()), informers.get::<Attachment>(Scope::all()));
+    let pods = informers.get::<SlimPod>(Scope::all());
+    let claims = informers.get::<Claim>(Scope::all());
+    let volumes = informers.get::<Volume>(Scope::all());
+    let drivers = informers.get::<CSIDriver>(Scope::all());
+    let nodes = informers.get::<Node>(Scope::all());
+    let attachments = informers.get::<Attachment>(Scope::all());
     tokio::join!(pods.synced(), claims.synced(), volumes.synced(), drivers.synced(), nodes.synced());
     attachments.synced().await;
     let attacher = Arc::new(Attacher {
@@ -131,7 +134,8 @@ impl Attacher {
 
     fn on_claim(&self, change: &Change<Claim>) {
         let binding = |claim: &Claim| (claim.phase == ClaimPhase::Bound, claim.volume.clone());
-        let (old, new) = (change.old.as_deref().map(binding), change.new.as_deref().map(binding));
+        let old = change.old.as_deref().map(binding);
+        let new = change.new.as_deref().map(binding);
         if old != new {
             let volumes = [old, new].into_iter().flatten().filter(|(_, volume)| !volume.is_empty());
             volumes.for_each(|(_, volume)| self.look_at(&volume));
@@ -389,8 +393,8 @@ impl Attacher {
 
     async fn sync_node(&self, name: &str) -> SyncResult {
         let Some(node) = self.nodes.get("", name) else { return Ok(None) };
-        let (said, attached) =
-            (node.status.as_ref().and_then(|status| status.volumes_attached.as_deref()), self.attached(name));
+        let said = node.status.as_ref().and_then(|status| status.volumes_attached.as_deref());
+        let attached = self.attached(name);
         if said.unwrap_or_default() != attached {
             self.report(name, &attached).await?;
         }

@@ -53,7 +53,8 @@ mod tests {
         let failed = |time: &str| {
             attachment(json!({ "attached": false, "attachError": { "time": time, "message": "no disk" } }))
         };
-        let (waiting, done) = (attachment(json!({ "attached": false })), attachment(json!({ "attached": true })));
+        let waiting = attachment(json!({ "attached": false }));
+        let done = attachment(json!({ "attached": true }));
         let text = "AttachVolume.Attach failed for volume \"pv\" : no disk";
         let success = "AttachVolume.Attach succeeded for volume \"pv\" ";
         for (old, new, expected) in [

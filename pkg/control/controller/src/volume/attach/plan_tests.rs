@@ -30,7 +30,8 @@ fn places(text: &str) -> Vec<AttachmentState> {
             "lost" => Hold::Lost,
             seconds => Hold::Silent(Duration::from_secs(seconds.parse().unwrap())),
         };
-        let (node, is_deleting) = (node.trim_end_matches('!'), node.ends_with('!'));
+        let is_deleting = node.ends_with('!');
+        let node = node.trim_end_matches('!');
         AttachmentState { attachment: format!("on-{node}").into(), node: node.into(), is_deleting, hold, asked: None }
     };
     text.split_whitespace().map(place).collect()
@@ -100,7 +101,8 @@ fn an_attacher_that_does_not_answer_is_told_of_now_and_then() {
 
 #[test]
 fn a_node_has_a_volume_until_it_says_otherwise_or_is_lost() {
-    let (minute, handle) = (Duration::from_secs(60), "kubernetes.io/csi/d^h");
+    let minute = Duration::from_secs(60);
+    let handle = "kubernetes.io/csi/d^h";
     let attachment = csi::attachment("d", "h", "n");
     let node = |ready: &str, used: &str, taint: &str| -> Option<Node> {
         let conditions = json!([{ "type": "Ready", "status": ready }]);

@@ -87,8 +87,10 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
         return Ok(());
     }
     let informers = &context.informers;
-    let (claims, volumes) = (informers.get::<Claim>(Scope::all()), informers.get::<Volume>(Scope::all()));
-    let (classes, nodes) = (informers.get::<StorageClass>(Scope::all()), informers.get::<Node>(Scope::all()));
+    let claims = informers.get::<Claim>(Scope::all());
+    let volumes = informers.get::<Volume>(Scope::all());
+    let classes = informers.get::<StorageClass>(Scope::all());
+    let nodes = informers.get::<Node>(Scope::all());
     let settings = informers.get::<ConfigMap>(Scope::object(packaged::NAMESPACE, packaged::CONFIG));
     claims.synced().await;
     volumes.synced().await;

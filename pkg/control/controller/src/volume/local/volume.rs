@@ -40,7 +40,8 @@ pub enum LocalVolumeError {
 
 /// The volume's folder below the node's: the pattern of its class, or a unique name.
 pub fn folder(volume: &str, claim: &ObjectMeta, pattern: Option<&str>) -> Result<String, LocalVolumeError> {
-    let (namespace, name) = (claim.namespace.as_deref().unwrap_or(""), claim.name.as_deref().unwrap_or(""));
+    let namespace = claim.namespace.as_deref().unwrap_or("");
+    let name = claim.name.as_deref().unwrap_or("");
     let Some(pattern) = pattern else { return Ok(format!("{volume}_{namespace}_{name}")) };
     let failed = |cause| LocalVolumeError::Pattern { pattern: pattern.to_owned(), cause: Box::new(cause) };
     let path = expand(pattern, volume, claim).map_err(failed)?;
@@ -58,7 +59,8 @@ pub fn folder(volume: &str, claim: &ObjectMeta, pattern: Option<&str>) -> Result
 
 /// Expands the fields in a pattern like Go's templates.
 fn expand(pattern: &str, volume: &str, claim: &ObjectMeta) -> Result<String, LocalVolumeError> {
-    let (mut path, mut rest) = (String::new(), pattern);
+    let mut path = String::new();
+    let mut rest = pattern;
     while let Some((text, after)) = rest.split_once("{{") {
         let (field, after) = after.split_once("}}").ok_or(LocalVolumeError::UnclosedAction)?;
         path.push_str(text);

@@ -59,7 +59,8 @@ impl Game {
     }
 
     async fn act(&self, number: u32, step: &Step) {
-        let (api, faults) = (&self.api, &self.faults);
+        let api = &self.api;
+        let faults = &self.faults;
         match step {
             Step::Give(collection, object) => _ = api.post(collection, object).await.expect(201),
             Step::Create(collection, object) => faults.create(api, number, collection, object).await,
@@ -218,7 +219,8 @@ pub async fn play(scripts: Vec<Script>, options: Options) {
     let mut cases = Vec::new();
     for played in &plain {
         let writes = game.faults.possible(played.number);
-        let (name, count) = (played.script.controller, writes.len());
+        let name = played.script.controller;
+        let count = writes.len();
         assert_eq!(count == 0, played.script.only_tells, "{name} writes {count} times");
         for (step, possible) in writes.iter().enumerate() {
             let count = if is_whole { possible.len() } else { 1 };

@@ -191,10 +191,14 @@ impl Faults {
         S: Clone + Send + Sync + 'static,
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        let (faults, account) = (self.clone(), account.rsplit(':').next().unwrap_or_default().to_owned());
+        let faults = self.clone();
+        let account = account.rsplit(':').next().unwrap_or_default().to_owned();
         let api = Arc::new(api.as_user(apimachinery::UserInfo::new("admin", ["system:masters"])));
         tower::service_fn(move |request: Request<Body>| {
-            let (faults, api, account, inner) = (faults.clone(), api.clone(), account.clone(), inner.clone());
+            let faults = faults.clone();
+            let api = api.clone();
+            let account = account.clone();
+            let inner = inner.clone();
             async move {
                 let (request, fault) = faults.take(&account, request).await?;
                 let forward = async |request| -> Result<Answer, BoxError> {
@@ -231,7 +235,8 @@ impl Faults {
         if request.method() == Method::GET || path.contains("/events") || self.0.lock().is_empty() {
             return Ok((request, None));
         }
-        let (in_path, object) = (case_in(path), object_of(path));
+        let in_path = case_in(path);
+        let object = object_of(path);
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let number = in_path.or_else(|| case_in(&String::from_utf8_lossy(&body)));

@@ -77,7 +77,8 @@ impl Nodes {
     {
         let nodes = self.clone();
         let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-            let (nodes, service) = (nodes.clone(), service.clone());
+            let nodes = nodes.clone();
+            let service = service.clone();
             async move {
                 let path = request.uri().path().to_owned();
                 let asked =

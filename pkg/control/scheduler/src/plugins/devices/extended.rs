@@ -56,7 +56,8 @@ impl Known {
     /// The claim that the pod needs on this node, if any.
     pub fn extended(&self, pod: &Pod, node: &Node) -> Option<Extended> {
         let offered = Resources::of_list(&node.status.allocatable).other;
-        let (mut requests, mut mappings) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut mappings = Vec::new();
         for (resource, class) in
             self.claimable(pod).filter(|(name, _)| offered.get(*name).is_none_or(|amount| *amount == 0))
         {
@@ -81,7 +82,8 @@ fn divide(pod: &Pod, resource: &str) -> (Vec<(String, i64)>, Vec<ContainerExtend
         let mut count = Resources::of_list(requests).other.get(resource).copied().unwrap_or(0);
         let name = format!("container-{at}-request-{place}");
         let mut map = |request: &str| {
-            let (container_name, request_name) = (container.name.clone(), request.to_owned());
+            let container_name = container.name.clone();
+            let request_name = request.to_owned();
             uses.push(ContainerExtendedResourceRequest {
                 container_name,
                 request_name,

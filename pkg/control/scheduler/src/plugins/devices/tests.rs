@@ -59,7 +59,8 @@ fn on_b(more: Value) -> Value {
 
 /// Nodes a without and b with a device, x.
 fn given() -> (Devices, Cluster) {
-    let (devices, mut cluster) = (Devices::default(), Cluster::default());
+    let devices = Devices::default();
+    let mut cluster = Cluster::default();
     cluster.set_node(node("a"));
     cluster.set_node(node("b"));
     devices.set_class("any", Some(read(json!({ "metadata": { "name": "any" }, "spec": {} }))));
@@ -128,7 +129,8 @@ fn reserved_devices_are_nobody_elses() {
     let (devices, mut cluster) = given();
     claim(&devices, "one", "any", json!({}));
     claim(&devices, "two", "any", json!({}));
-    let (first, second) = (pod("p", &["one"]), pod("q", &["two"]));
+    let first = pod("p", &["one"]);
+    let second = pod("q", &["two"]);
     let taken = Err("2 cannot allocate all claims.".to_owned());
     let reserve = || devices.reserve(&first, &node("b")).expect("a device");
 
@@ -213,7 +215,8 @@ fn a_class_stands_behind_an_extended_resource() {
         let spec = json!({ "containers": [{ "name": "c", "resources": { "requests": { "x.io/gpu": "1" } } }] });
         read::<Pod>(json!({ "metadata": { "name": name, "namespace": "default", "uid": name }, "spec": spec }))
     };
-    let (first, second) = (wanting("first"), wanting("second"));
+    let first = wanting("first");
+    let second = wanting("second");
     assert_eq!(decide(&devices, &mut cluster, &first), Err("2 Insufficient x.io/gpu.".into()));
     let class = json!({ "metadata": { "name": "gpu" }, "spec": { "extendedResourceName": "x.io/gpu" } });
     devices.set_class("gpu", Some(read(class)));

@@ -57,7 +57,8 @@ fn usable(known: &Known, pod: &Pod, key: &ObjectKey, is_ephemeral: bool) -> Resu
         return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
     }
     if is_ephemeral && claim.controller() != Some(&pod.metadata.uid) {
-        let (namespace, pod) = (&pod.metadata.namespace, &pod.metadata.name);
+        let namespace = &pod.metadata.namespace;
+        let pod = &pod.metadata.name;
         return Err(format!("PVC {key} was not created for pod {namespace}/{pod} (pod is not owner)"));
     }
     Ok(claim.clone())
@@ -98,7 +99,8 @@ impl Needs {
 
     /// Chooses volumes for running the pod on this node, or returns the reason why it cannot run there.
     pub fn choose(&self, node: &Node) -> Result<Choice, &'static str> {
-        let (name, label) = (node.metadata.name.as_str(), |key: &str| node.label(key));
+        let name = node.metadata.name.as_str();
+        let label = |key: &str| node.label(key);
         if self.lacks_volume {
             return Err(GONE);
         }

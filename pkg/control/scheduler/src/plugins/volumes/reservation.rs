@@ -125,7 +125,8 @@ impl Known {
         }
         let Some(volume) = self.volumes.get(&claim.volume) else { return Progress::Waiting };
         if !volume.is_reachable(&node.metadata.name, &|key| node.label(key)) {
-            let (volume, node) = (&volume.name, &node.metadata.name);
+            let volume = &volume.name;
+            let node = &node.metadata.name;
             return Progress::Failed(format!(
                 "pv {volume:?} node affinity doesn't match node {node:?}: no matching NodeSelectorTerms"
             ));

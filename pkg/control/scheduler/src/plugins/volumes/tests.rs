@@ -78,7 +78,8 @@ fn class(volumes: &Volumes, name: &str, provisioner: &str, more: Value) {
 
 /// Nodes a and b in zones 1 and 2, and all kinds of claims, named after what they test.
 fn given() -> (Volumes, Cluster) {
-    let (volumes, mut cluster) = (Volumes::default(), Cluster::default());
+    let volumes = Volumes::default();
+    let mut cluster = Cluster::default();
     cluster.set_node(node("a", "1"));
     cluster.set_node(node("b", "2"));
     volume(&volumes, "on-a", json!({}), json!({ "nodeAffinity": on("a") }));
@@ -260,7 +261,8 @@ fn some_drivers_must_be_installed() {
 #[test]
 fn what_is_reserved_is_nobody_elses() {
     let (volumes, mut cluster) = given();
-    let (first, second) = (pod("p", &["static"]), pod("q", &["static-too"]));
+    let first = pod("p", &["static"]);
+    let second = pod("q", &["static-too"]);
     let node = node("b", "2");
     let reservation = volumes.reserve(&first, &node).expect("there is something to bind");
     assert_eq!(reservation.bindings[0].1.name, "free-on-b");

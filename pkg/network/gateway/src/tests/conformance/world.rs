@@ -60,7 +60,8 @@ pub struct World {
 impl World {
     /// With a pool, Gateways have the addresses in their status, and none without.
     pub async fn new(has_pool: bool) -> Self {
-        let (api, shutdown) = (Api::new(), Shutdown::new());
+        let api = Api::new();
+        let shutdown = Shutdown::new();
         let slow = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let mut servers = BTreeMap::from([("slow", slow.local_addr().unwrap())]);
         for (name, protocol) in [
@@ -327,7 +328,8 @@ impl World {
     /// `sni=other.example` names another host for TLS, and `at=127.0.0.2` an address of the gateway.
     async fn send(&self, line: &str) -> Result<Response<Bytes>, String> {
         let mut words = line.split_whitespace();
-        let (method, url) = (words.next().unwrap(), words.next().unwrap());
+        let method = words.next().unwrap();
+        let url = words.next().unwrap();
         let is_tls = url.starts_with("https://");
         let url = url.trim_start_matches("https://");
         let (authority, path) = url.split_at(url.find('/').unwrap());
@@ -339,7 +341,8 @@ impl World {
         if wire == Wire::Http2 {
             request = request.header("content-type", "application/grpc").header("te", "trailers");
         }
-        let (mut server_name, mut address) = (host, IpAddr::from(Ipv4Addr::LOCALHOST));
+        let mut server_name = host;
+        let mut address = IpAddr::from(Ipv4Addr::LOCALHOST);
         for (name, value) in words.map(|word| word.split_once('=').unwrap()) {
             match name {
                 "sni" => server_name = value,

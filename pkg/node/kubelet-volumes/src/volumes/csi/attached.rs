@@ -166,7 +166,9 @@ mod tests {
     #[test]
     fn a_volume_is_named_until_its_last_pod_has_it() {
         let all = Announced::default();
-        let (first, second, other) = (all.add("a".into()), all.add("a".into()), all.add("b".into()));
+        let first = all.add("a".into());
+        let second = all.add("a".into());
+        let other = all.add("b".into());
         drop(first);
         assert_eq!(all.names(), ["a", "b"]);
         drop(second);

@@ -74,7 +74,8 @@ impl Csi {
         let Some(client) = &self.client else { return Ok(()) };
         let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-        let (name, patch) = (claim.metadata.name.as_deref().unwrap_or_default(), json!({"status": status}));
+        let name = claim.metadata.name.as_deref().unwrap_or_default();
+        let patch = json!({"status": status});
         let told = claims.patch_status(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
         told.map(drop).map_err(Failure::at(Step::NodeExpand))
     }

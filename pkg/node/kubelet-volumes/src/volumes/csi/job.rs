@@ -47,7 +47,8 @@ impl Csi {
 
     /// Records that the pod uses the volume, then stages it. Returns the staging path, if the driver supports staging.
     pub async fn stage(&self, job: &Job<'_>) -> Result<Option<PathBuf>, Failure> {
-        let (source, name) = (&job.source, job.request.spec.name());
+        let source = &job.source;
+        let name = job.request.spec.name();
         let data = self.data(job);
         let own = if source.is_device { self.places.device_data(name) } else { job.request.folder.clone() };
         let staged = self.places.staged(&source.driver, &source.handle);
@@ -87,7 +88,8 @@ impl Csi {
     }
 
     pub async fn publish(&self, job: &Job<'_>, staging: Option<&Path>) -> Result<PathBuf, Failure> {
-        let (source, context) = (&job.source, job.request.context);
+        let source = &job.source;
+        let context = job.request.context;
         let name = job.request.spec.name();
         let target = self.target(source.is_device, &job.request.folder, name, context.pod.uid());
         if let Some(parent) = target.parent() {
@@ -114,7 +116,8 @@ impl Csi {
         job.driver.node.publish(request).await.map_err(Failure::at(step))?;
         let group = Group::of(context.pod, false);
         if let Some(group) = group.filter(|_| job.group.is_none() && source.is_for_group(job.object.as_deref())) {
-            let (at, handle) = (target.clone(), source.handle.clone());
+            let at = target.clone();
+            let handle = source.handle.clone();
             let given =
                 move || ownership::apply(&at, group).map_err(io_error(format!("applyFSGroup failed for vol {handle}")));
             job.request.threads.run(given).await?;
@@ -128,8 +131,8 @@ impl Csi {
         reference: Option<&SecretReference>,
     ) -> Result<BTreeMap<String, String>, VolumeError> {
         let (Some(reference), Some(client)) = (reference, &self.client) else { return Ok(BTreeMap::new()) };
-        let (namespace, name) =
-            (reference.namespace.as_deref().unwrap_or_default(), reference.name.as_deref().unwrap_or_default());
+        let namespace = reference.namespace.as_deref().unwrap_or_default();
+        let name = reference.name.as_deref().unwrap_or_default();
         let found = Api::<Secret>::namespaced(client.clone(), namespace).get(name).await;
         let failed = |error| VolumeError::Refused(format!("fetching {what} {namespace}/{name} failed: {error}"));
         let data = found.map_err(failed)?.data.unwrap_or_default();

@@ -158,7 +158,8 @@ impl VolumePlugin for Csi {
         };
         let told = driver.node.stats(request).await.ok()?;
         let of = |unit: Unit| told.usage.iter().find(|usage| usage.unit() == unit).copied().unwrap_or_default();
-        let (bytes, inodes) = (of(Unit::Bytes), of(Unit::Inodes));
+        let bytes = of(Unit::Bytes);
+        let inodes = of(Unit::Inodes);
         let count = |number: i64| u64::try_from(number).unwrap_or(0);
         Some(FileSystem {
             capacity: count(bytes.total),

@@ -103,7 +103,8 @@ impl Source {
 
     /// Checks the lifecycles that the driver supports; the default is persistent volumes only.
     pub fn check_lifecycle(&self, object: Option<&CSIDriver>) -> Result<(), LifecycleError> {
-        let (mode, driver) = (self.lifecycle(), &self.driver);
+        let mode = self.lifecycle();
+        let driver = &self.driver;
         let Some(object) = object else {
             let missing = || LifecycleError::NoDriverObject { mode, driver: driver.clone() };
             return if self.is_ephemeral { Err(missing()) } else { Ok(()) };
@@ -164,7 +165,8 @@ impl Source {
 
 /// A PersistentVolume of a type that a driver has replaced.
 fn translated(volume: &PersistentVolume) -> Option<CSIPersistentVolumeSource> {
-    let (metadata, spec) = (&volume.metadata, volume.spec.as_ref()?);
+    let metadata = &volume.metadata;
+    let spec = volume.spec.as_ref()?;
     let mark = |key: &str| {
         [&metadata.labels, &metadata.annotations].into_iter().find_map(|map| map.as_ref()?.get(key).cloned())
     };
@@ -208,11 +210,10 @@ mod tests {
 
     #[test]
     fn drivers_say_which_volumes_they_are_for() {
-        let (persistent, ephemeral) = (
-            Source { driver: "d".into(), ..Source::default() },
-            Source { driver: "d".into(), is_ephemeral: true, ..Source::default() },
-        );
-        let (both, one) = (driver(json!({"volumeLifecycleModes": ["Persistent", "Ephemeral"]})), driver(json!({})));
+        let persistent = Source { driver: "d".into(), ..Source::default() };
+        let ephemeral = Source { driver: "d".into(), is_ephemeral: true, ..Source::default() };
+        let both = driver(json!({"volumeLifecycleModes": ["Persistent", "Ephemeral"]}));
+        let one = driver(json!({}));
         assert_eq!((persistent.check_lifecycle(None), persistent.check_lifecycle(Some(&one))), (Ok(()), Ok(())));
         assert_eq!((persistent.check_lifecycle(Some(&both)), ephemeral.check_lifecycle(Some(&both))), (Ok(()), Ok(())));
         for (object, expected) in [(None, "no CSIDriver object"), (Some(&one), "only supports [\"Persistent\"]")] {

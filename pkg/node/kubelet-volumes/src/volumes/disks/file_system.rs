@@ -157,7 +157,8 @@ async fn check(tools: &dyn Tools, device: &str) -> Result<(), VolumeError> {
 
 /// Grows the mounted file system to the size of its device.
 pub async fn grow(tools: &dyn Tools, device: &Path, at: &Path) -> Result<(), VolumeError> {
-    let (device, at) = (device.display().to_string(), at.display().to_string());
+    let device = device.display().to_string();
+    let at = at.display().to_string();
     let found = format_of(tools, &device).await;
     let found = found
         .map_err(|error| refused(format!("ResizeFS.Resize - error checking format for device {device}: {error}")))?;
@@ -177,7 +178,8 @@ pub async fn grow(tools: &dyn Tools, device: &Path, at: &Path) -> Result<(), Vol
     if answer.is_ok() {
         return Ok(());
     }
-    let (status, said) = (answer.status(), answer.said);
+    let status = answer.status();
+    let said = answer.said;
     Err(refused(format!("resize of device {device} failed: {status}. {program} output: {said}")))
 }
 

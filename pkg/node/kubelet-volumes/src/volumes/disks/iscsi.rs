@@ -157,7 +157,8 @@ impl Iscsi {
         let found = discovery(&["--discover"]).await?;
         if !found.is_ok() {
             discovery(&["-o", "delete"]).await?;
-            let (said, status) = (found.said.trim(), found.status());
+            let said = found.said.trim();
+            let status = found.status();
             return Err(refused(format!(
                 "iscsi: failed to sendtargets to portal {portal} output: {said}, err {status}"
             )));
@@ -169,7 +170,8 @@ impl Iscsi {
         let answer = self.node(tools, interface, portal, &["--login"]).await?;
         if !answer.is_ok() {
             self.node(tools, interface, portal, &["-o", "delete"]).await?;
-            let (said, status) = (answer.said.trim(), answer.status());
+            let said = answer.said.trim();
+            let status = answer.status();
             return Err(refused(format!("iscsi: failed to attach disk: Error: {said} ({status})")));
         }
         // Otherwise the next start of the machine would wait for the target.
@@ -262,7 +264,8 @@ impl Disk for Iscsi {
         if let (Err(_), Some(name)) = (&ways, &own) {
             tools.run("iscsiadm", &["-m", "iface", "-I", name, "-o", "delete"]).await?;
         }
-        let (ways, root) = (ways?, tools.root());
+        let ways = ways?;
+        let root = tools.root();
         let multipath = || ways.iter().find_map(|disk| scsi::multipath_of(root, disk));
         // With a single path, a multipath device exists immediately or never.
         let patience = if self.portals.len() > 1 { PATIENCE } else { Duration::ZERO };
@@ -371,7 +374,8 @@ impl Source {
     }
 
     async fn secrets(&self, request: &Request<'_>) -> Result<Secrets, VolumeError> {
-        let (for_discovery, for_session) = (self.chap_auth_discovery, self.chap_auth_session);
+        let for_discovery = self.chap_auth_discovery;
+        let for_session = self.chap_auth_session;
         if !for_discovery && !for_session {
             return Ok(Secrets::default());
         }

@@ -210,7 +210,8 @@ impl<D: FromNetwork> VolumePlugin for Disks<D> {
         let fs_type = fs_type.as_deref().unwrap_or(file_system::TYPE_DEFAULT);
         let staged = self.stage(request, &disk, fs_type, read_only).await?;
         let group = Group::of(request.context.pod, false).filter(|_| !read_only);
-        let (from, at) = (staged.path.clone(), made.path.clone());
+        let from = staged.path.clone();
+        let at = made.path.clone();
         request.threads.run(move || bind_for_pod(&from, &at, group)).await?;
         Ok(made)
     }

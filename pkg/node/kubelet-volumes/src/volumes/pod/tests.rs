@@ -21,7 +21,9 @@ fn troubles_are_told_as_upstream_does() {
 fn drivers_may_name_the_folder_by_a_link() {
     let root = tempfile::tempdir().expect("a folder");
     let root = root.path().canonicalize().expect("a path");
-    let (kubelet, link, other) = (root.join("kubelet"), root.join("usual"), root.join("other"));
+    let kubelet = root.join("kubelet");
+    let link = root.join("usual");
+    let other = root.join("other");
     std::fs::create_dir_all(kubelet.join("plugins")).expect("a folder");
     std::fs::create_dir(&other).expect("a folder");
     std::os::unix::fs::symlink(&kubelet, &link).expect("a link");
@@ -59,8 +61,8 @@ async fn a_hanging_thread_holds_up_the_end_of_its_pod_alone() {
 async fn an_ended_pod_keeps_its_scratch_space() {
     let root = tempfile::tempdir().expect("a folder");
     let plugins = Plugins::new(Folders::new(root.path()));
-    let (scratch, local) =
-        (plugins.folders.volume("u", "empty-dir", "v"), plugins.folders.volume("u", "local-volume", "pv"));
+    let scratch = plugins.folders.volume("u", "empty-dir", "v");
+    let local = plugins.folders.volume("u", "local-volume", "pv");
     std::fs::create_dir_all(&scratch).expect("a folder");
     std::fs::create_dir_all(&local).expect("a folder");
     let mut volumes = PodVolumes::default();

@@ -49,7 +49,8 @@ pub async fn create(store: &Storage, name: &str, app: &str) -> StoredObject {
 }
 
 pub async fn put(store: &Storage, name: &str, app: &str) -> StoredObject {
-    let (name, app) = (name.to_owned(), app.to_owned());
+    let name = name.to_owned();
+    let app = app.to_owned();
     let key = key(&name);
     let outcome = store
         .guaranteed_update::<(), _>(&key, move |_| {

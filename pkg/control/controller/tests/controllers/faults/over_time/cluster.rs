@@ -69,9 +69,12 @@ pub struct Cluster {
 
 impl Cluster {
     pub async fn start() -> Self {
-        let (wall, is_busy) = (Arc::new(Wall::default()), Arc::new(AtomicBool::new(false)));
+        let wall = Arc::new(Wall::default());
+        let is_busy = Arc::new(AtomicBool::new(false));
         let (api, mut config) = prepare(Options { clock: Some(wall.clone()), ..crate::faults::options() }).await;
-        let (server, busy, home) = (api.as_user(api.user.clone()), is_busy.clone(), Handle::current());
+        let server = api.as_user(api.user.clone());
+        let busy = is_busy.clone();
+        let home = Handle::current();
         let client = move |user: UserInfo| client(&server, user, &home, &busy);
         config.client = client(UserInfo::new("system:kube-controller-manager", []));
         config.client_for = Some(Arc::new(move |name: &str| {
@@ -81,7 +84,8 @@ impl Cluster {
         let jumps = watch::Sender::new(());
         config.jumps = jumps.subscribe();
         config.timings = Timings { lease_duration: 3 * FOREVER, renew_deadline: 2 * FOREVER, retry_period: FOREVER };
-        let ((passes, passing), (found, leases)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let (passes, passing) = mpsc::unbounded_channel();
+        let (found, leases) = oneshot::channel();
         let thread = Some(std::thread::spawn(move || run(config, passing, found)));
         let leases = leases.await.unwrap();
         Self { api, wall, jumps, is_busy, passes: Some(passes), thread, leases, alive: Vec::new() }
@@ -208,7 +212,10 @@ impl Drop for Cluster {
 
 /// Calls the server from another runtime.
 fn client(api: &Api, user: UserInfo, home: &Handle, is_busy: &Arc<AtomicBool>) -> client::Client {
-    let (service, user, home, is_busy) = (api.server.service(), Arc::new(user), home.clone(), is_busy.clone());
+    let service = api.server.service();
+    let user = Arc::new(user);
+    let home = home.clone();
+    let is_busy = is_busy.clone();
     client::in_process(
         tower::service_fn(move |mut request: Request<Body>| {
             request.extensions_mut().insert(user.clone());

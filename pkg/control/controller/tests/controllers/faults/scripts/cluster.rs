@@ -101,7 +101,8 @@ fn admission_policy() -> Script {
 
 /// Admission counts what is created, and the controller what is gone.
 fn quota() -> Script {
-    let (secrets, quota) = (format!("{CORE}/secrets"), format!("{CORE}/resourcequotas/q"));
+    let secrets = format!("{CORE}/secrets");
+    let quota = format!("{CORE}/resourcequotas/q");
     let used = |number: &str| json!({ "status": { "used": { "secrets": number } } });
     Script::new("resourcequota-controller")
         .create(&format!("{CORE}/resourcequotas"), named("q", json!({ "hard": { "secrets": "5" } })))

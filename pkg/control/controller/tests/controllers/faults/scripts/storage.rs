@@ -40,7 +40,8 @@ fn volume(more: &Value) -> Value {
 fn binder() -> Script {
     let mut claim = claim("");
     claim["spec"]["storageClassName"] = "CASE".into();
-    let (mut next, path) = (claim.clone(), format!("{CLAIMS}/data"));
+    let mut next = claim.clone();
+    let path = format!("{CLAIMS}/data");
     next["metadata"]["name"] = "next".into();
     let nfs = json!({ "nfs": { "server": "s", "path": "/x" }, "storageClassName": "CASE", "claimRef": null });
     let mut script = Script::new("persistentvolume-controller").create(CLAIMS, claim);
