@@ -18,7 +18,7 @@ spec:
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: "The server {{ $labels.instance }} reaches too few others for a majority."
+            summary: "The server {{ $labels.instance }} reaches too few others for a quorum."
         - alert: CoracleServerUnreachable
           expr: max without (instance) (coracle_store_unreachable_peers{job="apiserver"}) > 0
           for: 5m

@@ -8,12 +8,12 @@
 # Environment:
 #   CORACLE_*                     environment of the service, stored in /etc/coracle/coracle[-agent].env for root only
 #   HTTPS_PROXY, HTTP_PROXY, NO_PROXY   stored there as well, for image pulls and other requests to the outside
-#   INSTALL_CORACLE_BIN_DIR       folder for the programs (default: /usr/local/bin)
+#   INSTALL_CORACLE_BIN_DIR       directory for the programs (default: /usr/local/bin)
 #   INSTALL_CORACLE_SKIP_ENABLE   do not start the service at boot
 #   INSTALL_CORACLE_SKIP_START    do not start the service now
 #   INSTALL_CORACLE_KEEP_FLAGS    keep the flags of the installed service
 #   INSTALL_CORACLE_DOWNGRADE     allow replacing a newer version
-#   DESTDIR                       copy all files below this folder and do not use systemd, for packages and images
+#   DESTDIR                       copy all files below this directory and do not use systemd, for packages and images
 #
 # Examples:
 #   ./install.sh
@@ -148,12 +148,12 @@ put_environment() {
     mv -f "$file.new" "$file"
 }
 
-# The data folder of the installed service, or nothing if the program cannot tell.
+# The data directory of the installed service, or nothing if the program cannot tell.
 data_dir() { "$from/coracle" settings --get data-dir 2>/dev/null || true; }
 
 has_data() { [ -e "$1/server/db" ] || [ -e "$1/agent/cluster" ]; }
 
-# put_service FLAG…: writes the unit and its variables. If they lose the data folder, the service would start without its data.
+# put_service FLAG…: writes the unit and its variables. If they lose the data directory, the service would start without its data.
 put_service() {
     before=
     [ -n "$root" ] || [ ! -e "$unit_dir/$name.service" ] || before=$(data_dir)
@@ -167,7 +167,7 @@ put_service() {
     put_environment
     [ -n "$before" ] && has_data "$before" || return 0
     after=$(data_dir)
-    # A folder that this run names is meant.
+    # A directory that this run names is meant.
     case "${CORACLE_DATA_DIR:+ -d} $*" in *" -d"* | *" --data-dir"*) return 0 ;; esac
     [ -n "$after" ] && ! has_data "$after" || return 0
     cp -p "$kept/$name.service" "$unit_dir/"

@@ -9,7 +9,7 @@ cleanup() {
 }
 trap cleanup EXIT
 
-# start NAME COMMAND…: in the background, with a log in the folder.
+# start NAME COMMAND…: in the background, with a log in the directory.
 start() {
     local name=$1
     shift

@@ -28,8 +28,8 @@ pub struct Definitions {
 
 impl Definitions {
     /// Parses the output of [`Self::render`].
-    pub fn read(folder: &Path) -> Result<Self> {
-        let path = folder.join(FILE);
+    pub fn read(directory: &Path) -> Result<Self> {
+        let path = directory.join(FILE);
         let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
         let mut file: Map<String, Value> = serde_json::from_str(&text)?;
         let Some(Value::Object(schemas)) = file.remove("schemas") else { anyhow::bail!("no schemas") };

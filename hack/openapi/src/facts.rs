@@ -74,9 +74,9 @@ fn classic_package(package: &str) -> String {
 
 impl Facts {
     /// Reads the tables below `api/schema`.
-    pub fn read(folder: &Path) -> Result<Self> {
+    pub fn read(directory: &Path) -> Result<Self> {
         let mut facts = Self::default();
-        for row in rows(&folder.join("merge-rules.tsv"))?.into_iter().skip(1) {
+        for row in rows(&directory.join("merge-rules.tsv"))?.into_iter().skip(1) {
             let cell = |i: usize| row.get(i).cloned().unwrap_or_default();
             let definition = format!("{}.{}", classic_package(&row[0]), row[1]);
             facts.rules.insert(
@@ -93,7 +93,7 @@ impl Facts {
             );
         }
         let mut current = String::new();
-        for row in rows(&folder.join("go-types.tsv"))? {
+        for row in rows(&directory.join("go-types.tsv"))? {
             match &*row {
                 [t, name] if t == "T" => {
                     current.clone_from(name);
@@ -115,7 +115,7 @@ impl Facts {
                 _ => anyhow::bail!("go-types.tsv: {row:?}"),
             }
         }
-        facts.atomic_types = rows(&folder.join("atomic-types.tsv"))?.into_iter().map(|r| r[0].clone()).collect();
+        facts.atomic_types = rows(&directory.join("atomic-types.tsv"))?.into_iter().map(|r| r[0].clone()).collect();
         Ok(facts)
     }
 

@@ -22,13 +22,13 @@ fn main() -> Result<()> {
 }
 
 #[cfg(feature = "generate")]
-fn definitions(folder: &Path) -> Result<Definitions> {
+fn definitions(directory: &Path) -> Result<Definitions> {
     let definitions = openapi::kinds::definitions();
-    std::fs::write(folder.join(openapi::definitions::FILE), definitions.render()).context("writing definitions")?;
+    std::fs::write(directory.join(openapi::definitions::FILE), definitions.render()).context("writing definitions")?;
     Ok(definitions)
 }
 
 #[cfg(not(feature = "generate"))]
-fn definitions(folder: &Path) -> Result<Definitions> {
-    Definitions::read(folder)
+fn definitions(directory: &Path) -> Result<Definitions> {
+    Definitions::read(directory)
 }

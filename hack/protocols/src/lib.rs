@@ -10,8 +10,8 @@ use tonic_prost_build::Builder;
 pub struct Protocols {
     /// The crate below `pkg/`. Its code is in `src/generated`.
     pub package: &'static str,
-    /// The folder below `api/`.
-    folder: &'static str,
+    /// The directory below `api/`.
+    directory: &'static str,
     files: &'static [&'static str],
     configure: fn(Builder) -> Builder,
 }
@@ -19,7 +19,7 @@ pub struct Protocols {
 pub const ALL: [Protocols; 5] = [
     Protocols {
         package: "node/cri",
-        folder: "cri",
+        directory: "cri",
         files: &[
             "runtime.proto",
             "containerd-events.proto",
@@ -32,25 +32,25 @@ pub const ALL: [Protocols; 5] = [
     },
     Protocols {
         package: "node/csi",
-        folder: "csi",
+        directory: "csi",
         files: &["csi.proto", "registration.proto"],
         configure: |builder| builder.btree_map("."),
     },
     Protocols {
         package: "node/device-plugin",
-        folder: "device-plugin",
+        directory: "device-plugin",
         files: &["api.proto", "pod-resources.proto"],
         configure: |builder| builder.btree_map("."),
     },
     Protocols {
         package: "node/dra",
-        folder: "dra",
+        directory: "dra",
         files: &["v1.proto", "v1beta1.proto", "health-v1.proto", "health-v1alpha1.proto"],
         configure: |builder| builder.btree_map("."),
     },
     Protocols {
         package: "store/raft",
-        folder: "peer/v1",
+        directory: "peer/v1",
         files: &["peer.proto"],
         // Slices entries and records out of the received buffer instead of copying them.
         configure: |builder| builder.bytes("."),
@@ -60,15 +60,15 @@ pub const ALL: [Protocols; 5] = [
 impl Protocols {
     /// Writes one file for each protobuf package to `output`.
     pub fn generate(&self, repository: &Path, output: &Path) -> anyhow::Result<()> {
-        let folder = repository.join("api").join(self.folder);
-        let descriptors = protox::compile(self.files, [&folder]).with_context(|| folder.display().to_string())?;
+        let directory = repository.join("api").join(self.directory);
+        let descriptors = protox::compile(self.files, [&directory]).with_context(|| directory.display().to_string())?;
         std::fs::create_dir_all(output).with_context(|| output.display().to_string())?;
         let builder = tonic_prost_build::configure().build_transport(false).emit_rerun_if_changed(false);
         (self.configure)(builder).out_dir(output).compile_fds(descriptors)?;
         Ok(())
     }
 
-    /// Returns the folder of the committed code.
+    /// Returns the directory of the committed code.
     pub fn committed(&self, repository: &Path) -> std::path::PathBuf {
         repository.join("pkg").join(self.package).join("src/generated")
     }

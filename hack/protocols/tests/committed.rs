@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-fn files(folder: &Path) -> anyhow::Result<BTreeMap<OsString, String>> {
-    let entries = std::fs::read_dir(folder).with_context(|| folder.display().to_string())?;
+fn files(directory: &Path) -> anyhow::Result<BTreeMap<OsString, String>> {
+    let entries = std::fs::read_dir(directory).with_context(|| directory.display().to_string())?;
     let read = |entry: DirEntry| Ok((entry.file_name(), std::fs::read_to_string(entry.path())?));
     entries.map(|entry| read(entry?)).collect()
 }

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use crate::node::children_cpu_ticks;
 use crate::report::Report;
 
-/// Builds in a folder of its own, with crates that are already downloaded.
+/// Builds in a directory of its own, with crates that are already downloaded.
 pub fn first(report: &mut Report) -> anyhow::Result<()> {
     let repository = e2e::host::repository();
     let target = repository.join("build/first-build");
@@ -29,6 +29,6 @@ pub fn first(report: &mut Report) -> anyhow::Result<()> {
     let cpu = (children_cpu_ticks(std::process::id())? - before) / 100.0;
     std::fs::remove_dir_all(&target)?;
     ensure!(built, "the build failed");
-    report.add("first build", "coracle", seconds, "s", format!("({cpu:.0} s of processor time)"));
+    report.add("first build", "coracle", seconds, "s", format!("({cpu:.0} s of CPU time)"));
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Many concurrent clients, each with one request at a time.
 //!
-//! The load and the server share the machine's processors, so all clients run on one thread, with one connection each,
+//! The load and the server share the machine's CPUs, so all clients run on one thread, with one connection each,
 //! to keep their part of the cost small.
 
 use std::sync::Arc;
@@ -50,7 +50,7 @@ pub struct Driven {
     pub rate: f64,
     /// Sorted latencies.
     pub latencies: Vec<Duration>,
-    /// The server's processor time per request in microseconds, if it was measured.
+    /// The server's CPU time per request in microseconds, if it was measured.
     pub cpu: Option<f64>,
 }
 

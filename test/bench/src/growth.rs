@@ -11,7 +11,7 @@ use e2e::hosts::{self, Host, traffic};
 use crate::node::proc_field;
 use crate::report::Report;
 
-/// Below this processor time, a ratio is mostly noise.
+/// Below this CPU time, a ratio is mostly noise.
 const MEASURABLE: f64 = 0.2;
 const PROBE_EVERY: Duration = Duration::from_millis(20);
 /// How many clients send the costliest requests at the same time.
@@ -74,7 +74,7 @@ pub fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         }
         if let Some(worst) = costs.first() {
             let note = format!("({}; {} cases)", worst.case.name, costs.len());
-            report.add("processor time of the costliest request", "coracle", worst.seconds, "s", note);
+            report.add("CPU time of the costliest request", "coracle", worst.seconds, "s", note);
         }
         if let Some(worst) = costs.iter().max_by(|a, b| a.ratio.total_cmp(&b.ratio)) {
             report.add(

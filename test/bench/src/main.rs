@@ -124,7 +124,7 @@ struct ApiOptions {
     /// Bearer token for the peer, with all permissions
     #[arg(long, value_name = "TOKEN", env = "CORACLE_BENCH_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// Process IDs or program names of the peer, if it runs on this machine: measures their processor time and memory
+    /// Process IDs or program names of the peer, if it runs on this machine: measures their CPU time and memory
     #[arg(long, value_name = "PROCESS", value_delimiter = ',', requires = "peer")]
     peer_processes: Vec<String>,
     /// Measure with controllers and scheduler running; the peer must have its own. Without this option, no server has

@@ -10,7 +10,7 @@ use pki::{Authority, Sans};
 use crate::subject::Processes;
 
 const PORT: u16 = 8443;
-/// As many as the machine has processors.
+/// As many as the machine has CPUs.
 const WORKERS: usize = 2;
 
 pub struct Nginx {

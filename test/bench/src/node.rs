@@ -30,12 +30,12 @@ pub fn all(report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the time from an empty data folder to a responding API, and to a running pod that was created at once.
+/// Measures the time from an empty data directory to a responding API, and to a running pod that was created at once.
 fn start(cluster: &mut Cluster, report: &mut Report) -> anyhow::Result<()> {
     let started = Instant::now();
     cluster.launch(&[])?;
     eventually_fast(|| host::shell("curl -skf https://127.0.0.1:6443/readyz").map(drop))?;
-    report.add("start to /readyz", SERVER, started.elapsed().as_secs_f64(), "s", "(empty data folder)");
+    report.add("start to /readyz", SERVER, started.elapsed().as_secs_f64(), "s", "(empty data directory)");
     eventually_fast(|| {
         cluster.kubectl.run("run first --image=coracle.invalid/busybox:test --command -- sleep 3600").map(drop)
     })?;
@@ -243,7 +243,7 @@ fn ticks(pid: u32, field: usize) -> anyhow::Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The second field is the name in parentheses, which may contain spaces.
     let rest: Vec<&str> = text.rsplit(") ").next().unwrap_or_default().split(' ').collect();
-    let times = rest.get(field - 3..field - 1).context("no processor time")?;
+    let times = rest.get(field - 3..field - 1).context("no CPU time")?;
     Ok(times.iter().map(|time| time.parse::<f64>()).sum::<Result<_, _>>()?)
 }
 

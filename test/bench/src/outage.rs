@@ -47,7 +47,8 @@ enum Outage {
     LeaderOff,
     AgentCrash,
     RollingUpgrade,
-    LostMajority,
+    #[value(alias = "lost-majority")]
+    LostQuorum,
     OneReplica,
     OneReplicaOnLeader,
     StatefulSet,
@@ -64,7 +65,7 @@ impl Outage {
             Self::LeaderOff => "Leader off",
             Self::AgentCrash => "Agent crash",
             Self::RollingUpgrade => "Rolling upgrade",
-            Self::LostMajority => "Lost majority",
+            Self::LostQuorum => "Lost quorum",
             Self::OneReplica => "One replica",
             Self::OneReplicaOnLeader => "One replica, on the leader",
             Self::StatefulSet => "StatefulSet with a permit",
@@ -100,7 +101,7 @@ impl Outage {
             Self::LeaderOff | Self::OneReplicaOnLeader | Self::OneReplicaOnLeaderWithoutSpare => {
                 vec![leader(&hosts[0])?]
             }
-            Self::LostMajority => {
+            Self::LostQuorum => {
                 let leader = leader(&hosts[0])?;
                 let holder = load_balancer(hosts)?;
                 vec![leader, if holder == leader { (leader + 1) % SERVERS } else { holder }]

@@ -13,7 +13,7 @@ pub struct Row {
     pub server: String,
     pub value: f64,
     pub unit: &'static str,
-    /// The server's processor time per request or event, in microseconds.
+    /// The server's CPU time per request or event, in microseconds.
     pub cpu: Option<f64>,
     /// Details such as percentiles and sizes.
     pub note: String,
@@ -83,7 +83,7 @@ impl Report {
         }
     }
 
-    /// Writes the rows as JSON and creates missing folders.
+    /// Writes the rows as JSON and creates missing directories.
     pub fn write(&self, path: &Path) -> anyhow::Result<()> {
         let rows: Vec<Value> = self
             .rows
@@ -94,8 +94,8 @@ impl Report {
                 json!({"what": r.what, "server": r.server, "value": value, "unit": r.unit, "cpuMicros": cpu, "note": r.note})
             })
             .collect();
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
+        if let Some(directory) = path.parent() {
+            std::fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))?;
         }
         std::fs::write(path, serde_json::to_string_pretty(&rows)?).with_context(|| format!("write {}", path.display()))
     }

@@ -56,7 +56,7 @@ pub struct Size {
 
 pub async fn all(size: Size, report: &mut Report) -> anyhow::Result<()> {
     let dir = e2e::host::repository().join("build/bench/scale");
-    // A missing folder is no error.
+    // A missing directory is no error.
     let _ = std::fs::remove_dir_all(&dir);
     let server = Server::start_with("scale", true, &[NETWORK]).await?;
     let target = server.target()?;
@@ -181,7 +181,7 @@ async fn steady(
     let note = format!("({:.0} MB)", bytes as f64 / 1e6);
     report.add("scale: LIST of all pods, slowest", SERVER, slowest.as_secs_f64(), "s", note);
     let note = format!("({} changes a second)", size.changes);
-    report.add("scale: processor time meanwhile", SERVER, share, "% of a core", note);
+    report.add("scale: CPU time meanwhile", SERVER, share, "% of a core", note);
     Ok(())
 }
 

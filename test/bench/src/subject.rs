@@ -12,7 +12,7 @@ use e2e::http::Target;
 use crate::drive::{Driven, Make, Until, drive};
 use crate::node::{cpu_ticks, rss_mb};
 
-/// Linux reports processor time in hundredths of a second.
+/// Linux reports CPU time in hundredths of a second.
 const TICK_MICROS: f64 = 10_000.0;
 const TOKEN_SECONDS: u32 = 24 * 60 * 60;
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
@@ -48,7 +48,7 @@ impl Subject {
         Ok(Self { target, processes, admin, account })
     }
 
-    /// Loads the server and measures the processor time that it spends meanwhile.
+    /// Loads the server and measures the CPU time that it spends meanwhile.
     pub async fn drive(&self, method: Method, until: Until, make: impl Make) -> anyhow::Result<Driven> {
         self.processes.drive(std::slice::from_ref(&self.target), method, until, make).await
     }
@@ -84,7 +84,7 @@ impl Processes {
         Ok(Self(found))
     }
 
-    /// Loads these servers, which the processes belong to, and measures the processor time that they spend meanwhile.
+    /// Loads these servers, which the processes belong to, and measures the CPU time that they spend meanwhile.
     pub async fn drive(
         &self,
         targets: &[Target],
@@ -97,12 +97,12 @@ impl Processes {
         Ok(Driven { cpu: self.cpu_since(before, driven.latencies.len()), ..driven })
     }
 
-    /// Returns the processor time that all of them have used.
+    /// Returns the CPU time that all of them have used.
     pub fn cpu_micros(&self) -> Option<f64> {
         self.sum(|pid| Ok(cpu_ticks(pid)? * TICK_MICROS))
     }
 
-    /// Returns the processor time for each of `count` requests or events since `before`.
+    /// Returns the CPU time for each of `count` requests or events since `before`.
     pub fn cpu_since(&self, before: Option<f64>, count: usize) -> Option<f64> {
         Some((self.cpu_micros()? - before?) / count as f64)
     }

@@ -14,7 +14,7 @@ use crate::report::{Report, Row};
 use crate::subject::Subject;
 
 const DEPLOYMENTS: usize = 200;
-/// Linux counts processor time in steps of 10 ms, so a row needs many requests.
+/// Linux counts CPU time in steps of 10 ms, so a row needs many requests.
 const ROUNDS: usize = 5;
 const READS: usize = 200;
 const WATCHES: usize = 100;

@@ -82,10 +82,10 @@ impl Server {
     }
 
     /// The lines of `config.yaml` for a folder of this bucket.
-    pub fn settings(&self, folder: &str) -> String {
+    pub fn settings(&self, directory: &str) -> String {
         format!(
             "etcd-s3: true\netcd-s3-endpoint: '{}'\netcd-s3-insecure: true\netcd-s3-bucket: {NAME}\n\
-             etcd-s3-folder: {folder}\netcd-s3-access-key: test\netcd-s3-secret-key: a-secret-key-of-the-test\n",
+             etcd-s3-folder: {directory}\netcd-s3-access-key: test\netcd-s3-secret-key: a-secret-key-of-the-test\n",
             self.address
         )
     }

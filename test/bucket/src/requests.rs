@@ -92,11 +92,11 @@ fn list(state: &State, query: &str) -> Answer {
     let query: BTreeMap<_, _> = form_urlencoded::parse(query.as_bytes()).collect();
     let [prefix, after] = ["prefix", "start-after"].map(|name| query.get(name).map_or("", |value| value));
     let mut rows = String::new();
-    let mut folders = BTreeSet::new();
+    let mut directories = BTreeSet::new();
     for (key, object) in state.objects.iter().filter(|(key, _)| key.as_str() > after) {
         let Some(rest) = key.strip_prefix(prefix) else { continue };
-        if let Some((folder, _)) = rest.split_once('/').filter(|_| query.contains_key("delimiter")) {
-            folders.insert(format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"));
+        if let Some((directory, _)) = rest.split_once('/').filter(|_| query.contains_key("delimiter")) {
+            directories.insert(format!("<CommonPrefixes><Prefix>{prefix}{directory}/</Prefix></CommonPrefixes>"));
             continue;
         }
         rows += &format!(
@@ -106,6 +106,6 @@ fn list(state: &State, query: &str) -> Answer {
             object.modified
         );
     }
-    rows.extend(folders);
+    rows.extend(directories);
     Response::builder().body(format!("<ListBucketResult>{rows}</ListBucketResult>").into())
 }

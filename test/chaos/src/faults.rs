@@ -169,7 +169,7 @@ fn nft(server: &Server, rules: &str) -> anyhow::Result<()> {
     host.run(&format!("nft -f {}", path.display())).context(rules.to_owned()).map(drop)
 }
 
-/// Removes a server for good. It returns as a new one with an empty folder.
+/// Removes a server for good. It returns as a new one with an empty directory.
 async fn replace(group: &Group, number: usize, lasting: Duration) -> anyhow::Result<Option<String>> {
     let server = &group.servers[number];
     if !group.remove(&server.name, REMOVAL_LIMIT).await {

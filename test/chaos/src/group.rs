@@ -138,7 +138,7 @@ impl Group {
         Caller::new(targets.collect(), limit)
     }
 
-    /// Starts a server with its existing folder. With an empty folder, it joins through another running server.
+    /// Starts a server with its existing directory. With an empty directory, it joins through another running server.
     pub fn launch(&self, number: usize) -> anyhow::Result<()> {
         let others = self.servers[..self.voters].iter().enumerate().filter(|(other, _)| *other != number);
         let other = others.map(|(_, server)| server).find(|server| server.is_running()).unwrap_or(&self.servers[0]);

@@ -278,8 +278,8 @@ fn in_the_end(watchers: &[watch::Watcher]) -> Objects {
 }
 
 /// Saves the data that a person needs to understand a violation.
-fn keep(folder: &Path, outcome: &Outcome) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+fn keep(directory: &Path, outcome: &Outcome) -> anyhow::Result<()> {
+    std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     let mut text = outcome.violations.join("\n") + "\n\n" + &outcome.done.lines.join("\n") + "\n";
     for (number, history) in outcome.record.registers.iter().enumerate() {
         let _ = writeln!(text, "--- {} (times in nanoseconds since the beginning)", name(number));
@@ -293,8 +293,8 @@ fn keep(folder: &Path, outcome: &Outcome) -> anyhow::Result<()> {
             let _ = writeln!(text, "{event:?}");
         }
     }
-    std::fs::write(folder.join("history"), text)?;
-    println!("  kept in {} (logs of the servers in {})", folder.display(), host::work_dir().display());
+    std::fs::write(directory.join("history"), text)?;
+    println!("  kept in {} (logs of the servers in {})", directory.display(), host::work_dir().display());
     Ok(())
 }
 

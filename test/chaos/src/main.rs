@@ -52,7 +52,7 @@ struct HistoryOptions {
     /// Duration of the faults in each history, in seconds
     #[arg(long, default_value_t = 60)]
     duration: u64,
-    /// Folder for the data of invalid histories
+    /// Directory for the data of invalid histories
     #[arg(long, default_value = "build/chaos-violations")]
     keep: PathBuf,
 }

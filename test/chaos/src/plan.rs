@@ -27,7 +27,7 @@ pub enum Fault {
     SlowDisk(u64),
     /// The clock is off by this many milliseconds.
     Clock(i64),
-    /// Removed from the cluster; returns with an empty folder.
+    /// Removed from the cluster; returns with an empty directory.
     Replace,
     /// A fourth server joins and is removed later.
     Extra,

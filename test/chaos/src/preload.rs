@@ -18,9 +18,9 @@ pub fn wrapper() -> anyhow::Result<PathBuf> {
     for file in [&binary, &library] {
         ensure!(file.exists(), "{} is missing: run test/chaos/run, which builds it", file.display());
     }
-    let folder = host::repository().join("build/chaos");
-    std::fs::create_dir_all(&folder)?;
-    let path = std::path::absolute(folder.join("coracle"))?;
+    let directory = host::repository().join("build/chaos");
+    std::fs::create_dir_all(&directory)?;
+    let path = std::path::absolute(directory.join("coracle"))?;
     let mut file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
     let binary = binary.display();
     let library = library.display();

@@ -1,4 +1,4 @@
-//! Plays each seed with a cluster, a process and a folder of its own.
+//! Plays each seed with a cluster, a process and a directory of its own.
 
 use std::num::NonZero;
 use std::path::Path;

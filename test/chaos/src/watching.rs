@@ -104,7 +104,7 @@ fn note(line: &[u8], told: &mut Told) -> bool {
             told.expired += 1;
             return false;
         }
-        // The server is stopping or has no majority.
+        // The server is stopping or has no quorum.
         Some("ERROR") => return false,
         _ => {
             told.odd.push(String::from_utf8_lossy(line).into_owned());

@@ -101,7 +101,7 @@ impl Case {
         self.mounts_part(at, "", source)
     }
 
-    /// Mounts a file or folder of a new volume.
+    /// Mounts a file or directory of a new volume.
     pub fn mounts_part(mut self, at: &str, part: &str, mut source: Value) -> Self {
         let count = self.pod["spec"]["volumes"].as_array().map_or(0, Vec::len);
         source["name"] = json!(format!("volume-{count}"));

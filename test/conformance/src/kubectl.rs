@@ -23,7 +23,7 @@ impl Kubectl {
         // Each run has a separate discovery cache, so that nothing is left from another server.
         let cache = self.kubeconfig.with_extension("cache");
         command.env("KUBECONFIG", &self.kubeconfig).env("KUBECACHEDIR", cache).args(words(line)).stdin(Stdio::null());
-        // Without garbage collection and with one thread, a short run needs a third less processor time.
+        // Without garbage collection and with one thread, a short run needs a third less CPU time.
         command.env("GOGC", "off").env("GOMEMLIMIT", "256MiB").env("GOMAXPROCS", "1");
         command
     }

@@ -1,4 +1,4 @@
-//! Control of the driver's calls by tests. It uses files in the driver's folder, so it works across restarts of the
+//! Control of the driver's calls by tests. It uses files in the driver's directory, so it works across restarts of the
 //! process.
 //!
 //! - `calls`: a line `<call> <volume> …` for each received call.

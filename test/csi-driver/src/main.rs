@@ -1,4 +1,4 @@
-//! A CSI driver for tests. Volumes are folders on this machine, and devices are files behind loop devices.
+//! A CSI driver for tests. Volumes are directories on this machine, and devices are files behind loop devices.
 //!
 //! `csi-driver serve NAME KUBELET_ROOT STATE` runs the driver with all its services. Its data is in `STATE/volumes` and
 //! `STATE/snapshots`. `STATE/calls` lists the received calls, and files next to it make calls fail, block or end the

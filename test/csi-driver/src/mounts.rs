@@ -14,13 +14,13 @@ pub fn internal(error: impl std::fmt::Display) -> Status {
 }
 
 fn is_mounted(path: &str) -> bool {
-    // The mount table contains resolved paths, and the path to the kubelet's folder may be a link.
+    // The mount table contains resolved paths, and the path to the kubelet's directory may be a link.
     let Ok(path) = std::fs::canonicalize(path) else { return false };
     let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     table.lines().any(|line| line.split(' ').nth(4).map(Path::new) == Some(&path))
 }
 
-/// Bind-mounts a folder or a file once.
+/// Bind-mounts a directory or a file once.
 pub fn bind(from: &Path, to: &str, read_only: bool) -> Result<(), Status> {
     if is_mounted(to) {
         return Ok(());

@@ -22,9 +22,9 @@ pub struct Node {
     pub volumes: Store,
 }
 
-/// Returns the size of all files below a folder in bytes.
-fn used(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+/// Returns the size of all files below a directory in bytes.
+fn used(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let size =
         |path: PathBuf| path.symlink_metadata().map_or(0, |file| if file.is_dir() { used(&path) } else { file.len() });
     entries.map(|entry| size(entry.path())).sum()

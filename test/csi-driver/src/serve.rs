@@ -25,8 +25,8 @@ where
 }
 
 pub fn listen(socket: &Path) -> std::io::Result<UnixListener> {
-    if let Some(folder) = socket.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = socket.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     // Remove the socket of a killed process.
     let _ = std::fs::remove_file(socket);

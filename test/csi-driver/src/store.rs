@@ -1,4 +1,4 @@
-//! The driver's data: a folder for each volume or snapshot with its content and a description.
+//! The driver's data: a directory for each volume or snapshot with its content and a description.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,36 +32,36 @@ pub struct About {
 pub struct Store(PathBuf);
 
 impl Store {
-    pub fn open(folder: &Path) -> std::io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        Ok(Self(folder.to_owned()))
+    pub fn open(directory: &Path) -> std::io::Result<Self> {
+        fs::create_dir_all(directory)?;
+        Ok(Self(directory.to_owned()))
     }
 
-    fn folder(&self, id: &str) -> Result<PathBuf, Status> {
+    fn directory(&self, id: &str) -> Result<PathBuf, Status> {
         if id.is_empty() || id.starts_with('.') || id.contains('/') {
             return Err(Status::invalid_argument(format!("bad ID {id:?}")));
         }
         Ok(self.0.join(id))
     }
 
-    /// Returns the folder with a volume's files.
+    /// Returns the directory with a volume's files.
     pub fn files(&self, id: &str) -> Result<PathBuf, Status> {
-        Ok(self.folder(id)?.join("files"))
+        Ok(self.directory(id)?.join("files"))
     }
 
     /// Returns the image file of a device.
     pub fn image(&self, id: &str) -> Result<PathBuf, Status> {
-        Ok(self.folder(id)?.join("image"))
+        Ok(self.directory(id)?.join("image"))
     }
 
     pub fn get(&self, id: &str) -> Result<About, Status> {
-        let text = fs::read(self.folder(id)?.join("about.json"));
+        let text = fs::read(self.directory(id)?.join("about.json"));
         let text = text.map_err(|_| Status::not_found(format!("there is no {id:?}")))?;
         serde_json::from_slice(&text).map_err(internal)
     }
 
     pub fn put(&self, id: &str, about: &About) -> Result<(), Status> {
-        let path = self.folder(id)?.join("about.json");
+        let path = self.directory(id)?.join("about.json");
         // Writes the description atomically, because the process may end at any time.
         let new = path.with_extension("new");
         let text = serde_json::to_vec(about).map_err(internal)?;
@@ -70,16 +70,16 @@ impl Store {
 
     /// Creates an item, empty or with the content of another.
     pub fn make(&self, id: &str, about: &About, from: Option<(&Self, &str)>) -> Result<(), Status> {
-        let folder = self.folder(id)?;
+        let directory = self.directory(id)?;
         // Remove the partial result of a process that ended.
-        let _ = fs::remove_dir_all(&folder);
+        let _ = fs::remove_dir_all(&directory);
         fs::create_dir_all(self.files(id)?).map_err(internal)?;
         if about.is_device {
             fs::File::create(self.image(id)?).map_err(internal)?;
         }
         if let Some((store, source)) = from {
             let content = if about.is_device { store.image(source)? } else { store.files(source)? };
-            let copied = Command::new("cp").arg("-a").arg(content).arg(&folder).status().map_err(internal)?;
+            let copied = Command::new("cp").arg("-a").arg(content).arg(&directory).status().map_err(internal)?;
             if !copied.success() {
                 return Err(Status::internal(format!("{source} was not copied")));
             }
@@ -98,8 +98,8 @@ impl Store {
     }
 
     pub fn remove(&self, id: &str) -> Result<(), Status> {
-        let folder = self.folder(id)?;
-        if folder.exists() { fs::remove_dir_all(folder).map_err(internal) } else { Ok(()) }
+        let directory = self.directory(id)?;
+        if directory.exists() { fs::remove_dir_all(directory).map_err(internal) } else { Ok(()) }
     }
 
     /// Returns all items, sorted by ID.

@@ -1,6 +1,6 @@
 //! A device plugin for tests: `test-device-plugin FOLDER COUNT` offers devices that exist only by name.
 //!
-//! A container gets its devices' names in the variable `DEVICES`, `/dev/zero` as `/dev/sample`, and the plugin's folder at
+//! A container gets its devices' names in the variable `DEVICES`, `/dev/zero` as `/dev/sample`, and the plugin's directory at
 //! `/plugins`. Like the plugins that people use, it registers again when the kubelet's socket is recreated.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::{DirectoryWatcher, WatchFlags};
 use device_plugin::v1beta1::device_plugin_server::{DevicePlugin, DevicePluginServer};
 use device_plugin::v1beta1::registration_client::RegistrationClient;
 use device_plugin::v1beta1::{
@@ -27,7 +27,7 @@ const SOCKET: &str = "sample.sock";
 const LIMIT: Duration = Duration::from_secs(10);
 
 struct Plugin {
-    folder: PathBuf,
+    directory: PathBuf,
     count: usize,
 }
 
@@ -61,7 +61,7 @@ impl DevicePlugin for Plugin {
             envs: BTreeMap::from([("DEVICES".to_owned(), wanted.device_ids.join(","))]),
             mounts: vec![Mount {
                 container_path: "/plugins".to_owned(),
-                host_path: self.folder.display().to_string(),
+                host_path: self.directory.display().to_string(),
                 read_only: true,
             }],
             devices: vec![DeviceSpec {
@@ -86,21 +86,21 @@ impl DevicePlugin for Plugin {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let (Some(folder), Some(count)) = (arguments.next(), arguments.next()) else {
+    let (Some(directory), Some(count)) = (arguments.next(), arguments.next()) else {
         anyhow::bail!("usage: test-device-plugin FOLDER COUNT");
     };
-    let folder = PathBuf::from(folder);
+    let directory = PathBuf::from(directory);
     let count = count.parse().context("COUNT")?;
-    std::fs::create_dir_all(&folder)?;
-    let watcher = FolderWatcher::new(&folder, WatchFlags::CREATE | WatchFlags::MOVED_TO)?;
+    std::fs::create_dir_all(&directory)?;
+    let watcher = DirectoryWatcher::new(&directory, WatchFlags::CREATE | WatchFlags::MOVED_TO)?;
     loop {
         // The kubelet removes all sockets when it starts.
-        let socket = folder.join(SOCKET);
+        let socket = directory.join(SOCKET);
         let _ = std::fs::remove_file(&socket);
-        let plugin = Plugin { folder: folder.clone(), count };
+        let plugin = Plugin { directory: directory.clone(), count };
         let serving = device_plugin::serve(UnixListener::bind(&socket)?, DevicePluginServer::new(plugin));
         let serving = tokio::spawn(serving);
-        let mut registered = register(&folder).await;
+        let mut registered = register(&directory).await;
         while socket.exists() {
             if let Err(error) = &registered {
                 println!("not registered: {error:#}");
@@ -108,15 +108,15 @@ async fn main() -> anyhow::Result<()> {
             watcher.changed().await?;
             // The kubelet's socket may come a moment after it removed ours.
             if registered.is_err() && socket.exists() {
-                registered = register(&folder).await;
+                registered = register(&directory).await;
             }
         }
         serving.abort();
     }
 }
 
-async fn register(folder: &Path) -> anyhow::Result<()> {
-    let mut kubelet = RegistrationClient::new(csi::connect(&folder.join(KUBELET_SOCKET)));
+async fn register(directory: &Path) -> anyhow::Result<()> {
+    let mut kubelet = RegistrationClient::new(csi::connect(&directory.join(KUBELET_SOCKET)));
     let request = RegisterRequest {
         version: VERSION.to_owned(),
         endpoint: SOCKET.to_owned(),

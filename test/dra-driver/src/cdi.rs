@@ -7,10 +7,10 @@ use serde_json::json;
 
 use crate::NAME;
 
-const FOLDER: &str = "/var/run/cdi";
+const DIRECTORY: &str = "/var/run/cdi";
 
 fn path(uid: &str) -> PathBuf {
-    PathBuf::from(FOLDER).join(format!("{NAME}-{uid}.json"))
+    PathBuf::from(DIRECTORY).join(format!("{NAME}-{uid}.json"))
 }
 
 /// The name of a device for the runtime. It has the claim in it, so that each file has its own.
@@ -29,7 +29,7 @@ pub fn write(uid: &str, results: &[DeviceRequestAllocationResult]) -> std::io::R
     };
     let devices: Vec<_> = results.iter().map(device).collect();
     let spec = json!({"cdiVersion": "0.5.0", "kind": format!("{NAME}/device"), "devices": devices});
-    std::fs::create_dir_all(FOLDER)?;
+    std::fs::create_dir_all(DIRECTORY)?;
     let new = path(uid).with_extension("new");
     std::fs::write(&new, spec.to_string())?;
     std::fs::rename(new, path(uid))

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::SystemTime;
 
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::{DirectoryWatcher, WatchFlags};
 use dra::health::v1::dra_resource_health_server::DraResourceHealth;
 use dra::health::v1::{
     DeviceHealth, DeviceIdentifier, HealthStatus, NodeWatchResourcesRequest, NodeWatchResourcesResponse,
@@ -24,9 +24,9 @@ pub struct Health {
     pub state: PathBuf,
 }
 
-fn watch(folder: &Path) -> Result<FolderWatcher, Status> {
+fn watch(directory: &Path) -> Result<DirectoryWatcher, Status> {
     let changes = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::DELETE;
-    FolderWatcher::new(folder, changes).map_err(|error| Status::internal(error.to_string()))
+    DirectoryWatcher::new(directory, changes).map_err(|error| Status::internal(error.to_string()))
 }
 
 impl Health {

@@ -52,8 +52,8 @@ impl Registration for Desk {
 }
 
 fn listen(socket: &Path) -> anyhow::Result<UnixListener> {
-    if let Some(folder) = socket.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = socket.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     // Of a killed process.
     let _ = std::fs::remove_file(socket);

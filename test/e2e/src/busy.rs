@@ -1,4 +1,4 @@
-//! Processes that only keep the processors busy.
+//! Processes that only keep the CPUs busy.
 
 use std::process::{Child, Command};
 

@@ -25,7 +25,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts with an empty data folder and waits for a Ready node.
+    /// Starts with an empty data directory and waits for a Ready node.
     pub fn start() -> anyhow::Result<Self> {
         let mut cluster = Self::prepared()?;
         cluster.launch(&[])?;
@@ -58,7 +58,7 @@ impl Cluster {
         others.map(hosts::Host::log_path).chain([log_path()]).collect()
     }
 
-    /// Prepares an empty data folder with images to import; starts nothing.
+    /// Prepares an empty data directory with images to import; starts nothing.
     pub fn prepared() -> anyhow::Result<Self> {
         let dir = host::work_dir();
         let _ = fs::remove_dir_all(&dir);
@@ -73,7 +73,7 @@ impl Cluster {
         Ok(Self { kubectl: Kubectl::new(&kubeconfig), kubeconfig, server: None, trio: None })
     }
 
-    /// Starts the server process with the existing data folder.
+    /// Starts the server process with the existing data directory.
     pub fn launch(&mut self, extra: &[&str]) -> anyhow::Result<()> {
         let dir = host::work_dir();
         let log = File::options().create(true).append(true).open(dir.join("coracle.log"))?;

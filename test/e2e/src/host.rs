@@ -12,7 +12,7 @@ use rustix::mount::{mount_bind_recursive, mount_move};
 use crate::families::Families;
 
 const INSIDE: &str = "CORACLE_E2E_INSIDE";
-/// Variable with the name of the run's folder in `build/`.
+/// Variable with the name of the run's directory in `build/`.
 pub const WORK_DIR: &str = "CORACLE_WORK_DIR";
 /// The test machine may have little free disk space. Five percent of a large disk is a lot, and these pods need almost
 /// nothing.
@@ -93,23 +93,23 @@ pub fn prepare() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Hides the paths that a node uses outside its data folder. The cluster of `hack/up` or an earlier run may own them, and
+/// Hides the paths that a node uses outside its data directory. The cluster of `hack/up` or an earlier run may own them, and
 /// CSI drivers would then register with the wrong kubelet.
 pub fn hide_other_nodes() -> anyhow::Result<()> {
     shell("mount -t tmpfs tmpfs /run")?;
-    for (folder, hidden) in [("/var/lib", ["kubelet", "cni"]), ("/var/log", ["pods", "containers"])] {
-        hide(Path::new(folder), &hidden).with_context(|| format!("hiding {hidden:?} in {folder}"))?;
+    for (directory, hidden) in [("/var/lib", ["kubelet", "cni"]), ("/var/log", ["pods", "containers"])] {
+        hide(Path::new(directory), &hidden).with_context(|| format!("hiding {hidden:?} in {directory}"))?;
     }
     Ok(())
 }
 
-/// Covers `folder` with a file system in memory, which shows all its folders except the `hidden` ones. The checkout may be
+/// Covers `directory` with a file system in memory, which shows all its directories except the `hidden` ones. The checkout may be
 /// in one of them.
-fn hide(folder: &Path, hidden: &[&str]) -> anyhow::Result<()> {
+fn hide(directory: &Path, hidden: &[&str]) -> anyhow::Result<()> {
     const COVER: &str = "/run/cover";
     fs::create_dir(COVER)?;
     shell(&format!("mount -t tmpfs -o mode=755 cover {COVER}"))?;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.path().is_dir() && !hidden.iter().any(|name| entry.file_name() == *name) {
             let shown = Path::new(COVER).join(entry.file_name());
@@ -117,7 +117,7 @@ fn hide(folder: &Path, hidden: &[&str]) -> anyhow::Result<()> {
             mount_bind_recursive(entry.path(), shown)?;
         }
     }
-    mount_move(COVER, folder)?;
+    mount_move(COVER, directory)?;
     Ok(fs::remove_dir(COVER)?)
 }
 
@@ -154,7 +154,7 @@ pub fn built_binary() -> PathBuf {
     std::env::current_exe().ok().and_then(|p| Some(p.parent()?.join("coracle"))).unwrap_or_default()
 }
 
-/// Folder for the files of a run. It is on a real file system, because the tests cover the store.
+/// Directory for the files of a run. It is on a real file system, because the tests cover the store.
 pub fn work_dir() -> PathBuf {
     repository().join("build").join(std::env::var(WORK_DIR).unwrap_or_else(|_| "e2e".to_owned()))
 }

@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.1 client for load generators that share their processors with the server.
+//! A minimal HTTP/1.1 client for load generators that share their CPUs with the server.
 //!
 //! It uses one persistent connection and sends one request at a time from the caller's own task. It reads each response
 //! completely.

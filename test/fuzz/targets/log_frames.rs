@@ -12,12 +12,12 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         segment[at + 4..at + 8].copy_from_slice(&checksum.to_le_bytes());
         at = end.next_multiple_of(8);
     }
-    let folder = tempfile::tempdir_in("/dev/shm").expect("a folder in memory");
-    std::fs::write(folder.path().join("FORMAT"), FORMAT).expect("room for a file");
-    std::fs::write(folder.path().join("0000000000000001.log"), segment).expect("room for a file");
+    let directory = tempfile::tempdir_in("/dev/shm").expect("a directory in memory");
+    std::fs::write(directory.path().join("FORMAT"), FORMAT).expect("room for a file");
+    std::fs::write(directory.path().join("0000000000000001.log"), segment).expect("room for a file");
     let threads = || std::fs::read_dir("/proc/self/task").map_or(0, Iterator::count);
     let before = threads();
-    raft::verify(folder.path()).expect("problems are reported, and are no errors");
+    raft::verify(directory.path()).expect("problems are reported, and are no errors");
     // An open log prepares its next segment in the background. Those of many inputs would add up.
     while threads() > before {
         std::thread::yield_now();

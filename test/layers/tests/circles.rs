@@ -1,4 +1,4 @@
-//! The files and folders at the top of a crate's `src` must not import each other in a circle. Without circles, a
+//! The files and directories at the top of a crate's `src` must not import each other in a circle. Without circles, a
 //! reader can start with the modules that import nothing, and code can move to another crate.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ const ALLOWED: &[(&str, usize, &str)] = &[
 /// The top-level modules that each top-level module imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// Reads the imports of a crate. A folder and the file of the same name are one module.
+/// Reads the imports of a crate. A directory and the file of the same name are one module.
 fn imports(src: &Path) -> Imports {
     let skipped = ["lib", "main", "bin", "tests"];
     let modules: BTreeSet<String> =
@@ -47,15 +47,15 @@ fn circular(imports: &Imports) -> Vec<&str> {
     imports.keys().filter(in_circle).map(String::as_str).collect()
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
 fn stem(path: &Path) -> String {
     path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// The code of a file or of all files in a folder, without tests.
+/// The code of a file or of all files in a directory, without tests.
 fn sources(path: &Path) -> Vec<String> {
     match path {
         path if stem(path) == "tests" => Vec::new(),
@@ -116,9 +116,9 @@ fn modules_do_not_import_each_other_in_circles() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut wrong = Vec::new();
     let subjects = entries(&root.join("pkg")).into_iter().map(|subject| format!("pkg/{}", stem(&subject)));
-    for folder in ["cmd", "hack", "test"].map(String::from).into_iter().chain(subjects) {
-        for package in entries(&root.join(&folder)) {
-            let name = format!("{folder}/{}", stem(&package));
+    for directory in ["cmd", "hack", "test"].map(String::from).into_iter().chain(subjects) {
+        for package in entries(&root.join(&directory)) {
+            let name = format!("{directory}/{}", stem(&package));
             let imports = imports(&package.join("src"));
             let circular = circular(&imports);
             let allowed = ALLOWED.iter().find(|(package, ..)| *package == name).map_or(0, |(_, count, _)| *count);
@@ -131,10 +131,10 @@ fn modules_do_not_import_each_other_in_circles() {
 }
 
 #[test]
-fn circles_are_found_through_groups_folders_and_exports() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn circles_are_found_through_groups_directories_and_exports() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let write = |file: &str, text: &str| {
-        let path = folder.path().join(file);
+        let path = directory.path().join(file);
         fs::create_dir_all(path.parent().expect("a parent")).expect("created");
         fs::write(path, text).expect("written");
     };
@@ -145,10 +145,10 @@ fn circles_are_found_through_groups_folders_and_exports() {
     write("c.rs", "// crate::e\n#[cfg(test)]\nmod tests {\n    use crate::a;\n}\n");
     write("d.rs", "macro_rules! m { () => { $crate::a } }\n");
     write("e.rs", "use crate::a::Z;\n");
-    let found = imports(folder.path());
+    let found = imports(directory.path());
     let of = |module: &str| found[module].iter().map(String::as_str).collect::<Vec<_>>().join(" ");
     assert_eq!(["a", "b", "c", "d", "e"].map(of), ["b d", "c", "", "", "a"]);
     assert_eq!(circular(&found), Vec::<&str>::new());
     write("c.rs", "use crate::a;\n");
-    assert_eq!(circular(&imports(folder.path())), ["a", "b", "c"]);
+    assert_eq!(circular(&imports(directory.path())), ["a", "b", "c"]);
 }

@@ -11,9 +11,9 @@ fn root() -> PathBuf {
 
 /// Returns the path and text of every page.
 fn pages() -> Vec<(PathBuf, String)> {
-    let folder =
+    let directory =
         std::fs::read_dir(root().join("docs")).expect("docs can be listed").flatten().map(|entry| entry.path());
-    let all = folder.chain([root().join("README.md"), root().join("pkg/README.md")]);
+    let all = directory.chain([root().join("README.md"), root().join("pkg/README.md")]);
     all.map(|path| (path.clone(), std::fs::read_to_string(&path).expect("a page can be read"))).collect()
 }
 
@@ -33,7 +33,7 @@ fn link_targets(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn a_release_has_every_file_that_its_manual_links() {
-    let release = tempfile::tempdir().expect("a temporary folder");
+    let release = tempfile::tempdir().expect("a temporary directory");
     let packed = std::process::Command::new(root().join("hack/package/manual")).arg(release.path()).status();
     assert!(packed.expect("the script starts").success());
     let mut left = vec![release.path().to_owned()];

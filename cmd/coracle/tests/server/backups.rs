@@ -12,7 +12,7 @@ use crate::running::{CONFIG, READY_LIMIT, Server, coracle, get};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// A folder with a configuration file and a recovery key.
+/// A directory with a configuration file and a recovery key.
 struct Machine(TempDir);
 
 impl Machine {
@@ -64,7 +64,7 @@ impl Machine {
             self.run(format!("snapshot drill --recovery-key=recovery.key -o json {more}").trim());
         let report: Value = serde_json::from_str(&output).expect(&errors);
         assert_eq!(report["ok"], is_ok, "{report}");
-        assert_eq!(std::fs::read_dir(self.path().join("tmp")).unwrap().count(), 0, "the scratch folder is left");
+        assert_eq!(std::fs::read_dir(self.path().join("tmp")).unwrap().count(), 0, "the scratch directory is left");
         report
     }
 }
@@ -185,5 +185,5 @@ async fn a_server_that_joins_a_restored_cluster_learns_its_lineage() {
     second.succeeds("snapshot save");
     assert!(first.drill("")["revision"].as_u64() >= Some(revision));
     let earlier = || raft::offline::owner(&second.path().join("data/server/db")).unwrap().unwrap().earlier;
-    until("its folder has the earlier ID", async || earlier() == [old]).await;
+    until("its directory has the earlier ID", async || earlier() == [old]).await;
 }

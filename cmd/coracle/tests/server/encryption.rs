@@ -13,8 +13,8 @@ use crate::running::{CONFIG, Server, coracle};
 /// The value, and what JSON and protobuf make of it.
 const CANARY: [&str; 2] = ["the-canary-sings-here", "dGhlLWNhbmFyeS1zaW5ncy1oZXJl"];
 
-fn run(folder: &Path, words: &[&str]) -> String {
-    let output = coracle(folder, words).arg("--kubeconfig=kubeconfig").output().unwrap();
+fn run(directory: &Path, words: &[&str]) -> String {
+    let output = coracle(directory, words).arg("--kubeconfig=kubeconfig").output().unwrap();
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
@@ -32,11 +32,11 @@ async fn all_data(client: &client::Client) -> BTreeMap<String, String> {
     secrets.into_iter().map(entry).collect()
 }
 
-/// The files below a folder that have the canary. Snapshots are unpacked.
-fn files_with_canary(folder: &Path) -> Vec<String> {
+/// The files below a directory that have the canary. Snapshots are unpacked.
+fn files_with_canary(directory: &Path) -> Vec<String> {
     let has_canary = |bytes: &[u8]| CANARY.iter().any(|text| String::from_utf8_lossy(bytes).contains(text));
     let mut found = Vec::new();
-    for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
             found.extend(files_with_canary(&path));
         }
@@ -51,61 +51,61 @@ fn files_with_canary(folder: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn a_new_cluster_writes_no_secret_in_plain_text() {
-    let folder = tempfile::TempDir::new().unwrap();
-    let folder = folder.path();
-    let data = folder.join("data");
-    std::fs::write(folder.join(CONFIG), "").unwrap();
-    let mut server = Server::start(folder, &data);
-    let client = server.client(folder).await;
+    let directory = tempfile::TempDir::new().unwrap();
+    let directory = directory.path();
+    let data = directory.join("data");
+    std::fs::write(directory.join(CONFIG), "").unwrap();
+    let mut server = Server::start(directory, &data);
+    let client = server.client(directory).await;
     create_canary(&client).await;
     let before = all_data(&client).await;
-    run(folder, &["snapshot", "save", "--data-dir=data"]);
-    assert_eq!(files_with_canary(folder), [""; 0]);
+    run(directory, &["snapshot", "save", "--data-dir=data"]);
+    assert_eq!(files_with_canary(directory), [""; 0]);
 
     drop(server);
     let snapshot = std::fs::read_dir(data.join("snapshots")).unwrap().next().unwrap().unwrap().path();
-    let restoring = coracle(folder, &["snapshot", "restore", "--data-dir=restored"]).arg(snapshot).status();
+    let restoring = coracle(directory, &["snapshot", "restore", "--data-dir=restored"]).arg(snapshot).status();
     assert!(restoring.unwrap().success());
-    let mut server = Server::start(folder, &folder.join("restored"));
-    assert_eq!(all_data(&server.client(folder).await).await, before);
-    assert_eq!(files_with_canary(folder), [""; 0]);
+    let mut server = Server::start(directory, &directory.join("restored"));
+    assert_eq!(all_data(&server.client(directory).await).await, before);
+    assert_eq!(files_with_canary(directory), [""; 0]);
 }
 
 #[tokio::test]
 async fn the_secrets_of_a_release_are_encrypted_and_survive_kills_during_rotations() {
-    let folder = unpacked("v1-93dd8ba.tar.zst");
-    let folder = folder.path();
-    let data = folder.join("data");
-    let mut server = Server::start(folder, &data);
-    let client = server.client(folder).await;
+    let directory = unpacked("v1-93dd8ba.tar.zst");
+    let directory = directory.path();
+    let data = directory.join("data");
+    let mut server = Server::start(directory, &data);
+    let client = server.client(directory).await;
     create_canary(&client).await;
     let before = all_data(&client).await;
     // Thirty of a user, the join tokens, and the canary.
     assert_eq!(before.len(), 32);
-    assert!(run(folder, &["secrets-encrypt", "status"]).contains("Secrets are not encrypted"));
-    assert_ne!(files_with_canary(folder), [""; 0]);
+    assert!(run(directory, &["secrets-encrypt", "status"]).contains("Secrets are not encrypted"));
+    assert_ne!(files_with_canary(directory), [""; 0]);
 
-    run(folder, &["secrets-encrypt", "enable"]);
-    assert_eq!(files_with_canary(folder), [""; 0]);
+    run(directory, &["secrets-encrypt", "enable"]);
+    assert_eq!(files_with_canary(directory), [""; 0]);
     assert_eq!(all_data(&client).await, before);
 
     // The server dies after this many Secrets have their new key.
     for rewritten in [1, 15, 32] {
         use futures::StreamExt as _;
-        let secrets = Api::<Secret>::all(server.client(folder).await);
+        let secrets = Api::<Secret>::all(server.client(directory).await);
         let version = secrets.list(&ListParams::default()).await.unwrap().metadata.resource_version.unwrap();
         let changes = secrets.watch(&kube::api::WatchParams::default(), &version).await.unwrap();
         let mut rotating =
-            coracle(folder, &["secrets-encrypt", "rotate-keys", "--kubeconfig=kubeconfig"]).spawn().unwrap();
+            coracle(directory, &["secrets-encrypt", "rotate-keys", "--kubeconfig=kubeconfig"]).spawn().unwrap();
         assert_eq!(changes.take(rewritten).count().await, rewritten);
         drop(server);
         rotating.kill().and_then(|()| rotating.wait()).unwrap();
-        server = Server::start(folder, &data);
-        assert_eq!(all_data(&server.client(folder).await).await, before, "killed after {rewritten}");
+        server = Server::start(directory, &data);
+        assert_eq!(all_data(&server.client(directory).await).await, before, "killed after {rewritten}");
         // Otherwise the next rotation would only finish this one, and rewrite fewer Secrets.
-        run(folder, &["secrets-encrypt", "enable"]);
+        run(directory, &["secrets-encrypt", "enable"]);
     }
-    run(folder, &["secrets-encrypt", "rotate-keys"]);
-    assert!(run(folder, &["secrets-encrypt", "status"]).contains("32 of 32"));
-    assert_eq!(files_with_canary(folder), [""; 0]);
+    run(directory, &["secrets-encrypt", "rotate-keys"]);
+    assert!(run(directory, &["secrets-encrypt", "status"]).contains("32 of 32"));
+    assert_eq!(files_with_canary(directory), [""; 0]);
 }

@@ -154,13 +154,13 @@ fn until(port: u16, token: &str, wanted: Result<&str, &str>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn people_of_another_issuer_are_let_in() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("authentication.yaml");
-    std::fs::write(folder.path().join(CONFIG), "authentication-config: authentication.yaml\n").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("authentication.yaml");
+    std::fs::write(directory.path().join(CONFIG), "authentication-config: authentication.yaml\n").unwrap();
     let issuer = Issuer::start();
     issuer.configure(&file, &[""], "oidc:");
-    let mut server = Server::start(folder.path(), &folder.path().join("data"));
-    server.client(folder.path()).await;
+    let mut server = Server::start(directory.path(), &directory.path().join("data"));
+    server.client(directory.path()).await;
     let port = server.port;
     let groups = "[\"dev\",\"system:authenticated\"]";
 
@@ -178,15 +178,15 @@ async fn people_of_another_issuer_are_let_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn issuers_that_redirect_in_circles_or_send_too_much_are_named() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join(CONFIG), "authentication-config: authentication.yaml\n").unwrap();
-    Issuer::start().configure(&folder.path().join("authentication.yaml"), &["/away", "/large"], "");
-    let mut server = Server::start(folder.path(), &folder.path().join("data"));
-    server.client(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join(CONFIG), "authentication-config: authentication.yaml\n").unwrap();
+    Issuer::start().configure(&directory.path().join("authentication.yaml"), &["/away", "/large"], "");
+    let mut server = Server::start(directory.path(), &directory.path().join("data"));
+    server.client(directory.path()).await;
     let started = Instant::now();
     for wanted in ["stopped after 10 redirects", "/large/.well-known/openid-configuration\\\": length limit"] {
-        while !std::fs::read_to_string(folder.path().join("log")).unwrap().contains(wanted) {
-            assert!(started.elapsed() < PATIENCE, "{}", std::fs::read_to_string(folder.path().join("log")).unwrap());
+        while !std::fs::read_to_string(directory.path().join("log")).unwrap().contains(wanted) {
+            assert!(started.elapsed() < PATIENCE, "{}", std::fs::read_to_string(directory.path().join("log")).unwrap());
             std::thread::sleep(Duration::from_millis(50));
         }
     }

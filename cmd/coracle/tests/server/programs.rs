@@ -6,14 +6,14 @@ use crate::running::coracle;
 
 #[test]
 fn kubectl_uses_the_cluster_of_the_user() {
-    let folder = tempfile::tempdir().unwrap();
-    let kubectl = folder.path().join("kubectl");
+    let directory = tempfile::tempdir().unwrap();
+    let kubectl = directory.path().join("kubectl");
     std::fs::write(&kubectl, "#!/bin/sh\necho \"${KUBECONFIG-none}\"\n").unwrap();
     std::fs::set_permissions(&kubectl, std::fs::Permissions::from_mode(0o755)).unwrap();
     let ask = |words: &[&str], variable: Option<&str>| {
-        let mut command = coracle(folder.path(), &[&["kubectl"], words].concat());
+        let mut command = coracle(directory.path(), &[&["kubectl"], words].concat());
         command.env_remove("KUBECONFIG").envs(variable.map(|file| ("KUBECONFIG", file)));
-        command.env("CORACLE_KUBECONFIG_OUTPUT", folder.path().join("missing")).env("PATH", folder.path());
+        command.env("CORACLE_KUBECONFIG_OUTPUT", directory.path().join("missing")).env("PATH", directory.path());
         let output = command.output().unwrap();
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };

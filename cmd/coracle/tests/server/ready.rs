@@ -23,12 +23,12 @@ fn is_ready(port: u16) -> Option<bool> {
 
 #[test]
 fn a_ready_server_has_written_its_kubeconfig() {
-    let folder = tempfile::tempdir().unwrap();
-    File::create(folder.path().join(CONFIG)).unwrap();
-    let server = Server::start(folder.path(), &folder.path().join("data"));
+    let directory = tempfile::tempdir().unwrap();
+    File::create(directory.path().join(CONFIG)).unwrap();
+    let server = Server::start(directory.path(), &directory.path().join("data"));
     let started = Instant::now();
     while is_ready(server.port) != Some(true) {
         assert!(started.elapsed() < READY_LIMIT, "it never became ready");
     }
-    assert!(folder.path().join("kubeconfig").exists());
+    assert!(directory.path().join("kubeconfig").exists());
 }

@@ -1,4 +1,4 @@
-//! Data of a released version: a server starts with its data folder, another restores its snapshot, and both must
+//! Data of a released version: a server starts with its data directory, another restores its snapshot, and both must
 //! return all objects unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,14 +20,14 @@ const RELEASES: [&str; 3] = ["v1.tar.zst", "v1-93dd8ba.tar.zst", "v1-b1f8eaa6.ta
 
 /// Unpacks the files of a release.
 pub fn unpacked(release: &str) -> TempDir {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../test/released").join(release);
     let archive = zstd::decode_all(File::open(archive).unwrap()).unwrap();
-    let mut tar = Command::new("tar").arg("-xC").arg(folder.path()).stdin(Stdio::piped()).spawn().unwrap();
+    let mut tar = Command::new("tar").arg("-xC").arg(directory.path()).stdin(Stdio::piped()).spawn().unwrap();
     tar.stdin.take().unwrap().write_all(&archive).unwrap();
     assert!(tar.wait().unwrap().success());
-    File::create(folder.path().join(CONFIG)).unwrap();
-    folder
+    File::create(directory.path().join(CONFIG)).unwrap();
+    directory
 }
 
 fn name_of(object: &Value) -> String {
@@ -102,11 +102,11 @@ fn without_new_rules(old: &mut Value, new: &mut Value) {
     }
 }
 
-async fn assert_same_objects(folder: &Path, data: &Path) {
-    let sample = std::fs::read(folder.join("objects.json")).unwrap();
+async fn assert_same_objects(directory: &Path, data: &Path) {
+    let sample = std::fs::read(directory.join("objects.json")).unwrap();
     let sample: Vec<Value> = serde_json::from_slice(&sample).unwrap();
-    let mut server = Server::start(folder, data);
-    let client = server.client(folder).await;
+    let mut server = Server::start(directory, data);
+    let client = server.client(directory).await;
     let mut found = answered(&client, &sample).await;
     let mut differences = Vec::new();
     for mut old in sample.into_iter().filter(|object| !is_for_metrics(object)) {
@@ -132,22 +132,22 @@ async fn assert_same_objects(folder: &Path, data: &Path) {
 }
 
 #[tokio::test]
-async fn released_data_folders_are_complete() {
+async fn released_data_directories_are_complete() {
     for release in RELEASES {
-        let folder = unpacked(release);
-        assert_same_objects(folder.path(), &folder.path().join("data")).await;
+        let directory = unpacked(release);
+        assert_same_objects(directory.path(), &directory.path().join("data")).await;
     }
 }
 
 #[tokio::test]
 async fn released_snapshots_are_complete() {
     for release in RELEASES {
-        let folder = unpacked(release);
-        let data = folder.path().join("new");
+        let directory = unpacked(release);
+        let data = directory.path().join("new");
         let restoring =
-            coracle(folder.path(), &["snapshot", "restore", "snapshot"]).arg("--data-dir").arg(&data).output();
+            coracle(directory.path(), &["snapshot", "restore", "snapshot"]).arg("--data-dir").arg(&data).output();
         let restoring = restoring.unwrap();
         assert!(restoring.status.success(), "{}", String::from_utf8_lossy(&restoring.stderr));
-        assert_same_objects(folder.path(), &data).await;
+        assert_same_objects(directory.path(), &data).await;
     }
 }

@@ -11,15 +11,15 @@ use crate::running::{CONFIG, Server, coracle, get};
 
 /// The unpacked files, with a configuration for the bucket that serves them.
 fn served() -> (TempDir, bucket::Server) {
-    let folder = unpacked("bucket-b1f8eaa6.tar.zst");
+    let directory = unpacked("bucket-b1f8eaa6.tar.zst");
     let bucket = bucket::Server::start(Ipv4Addr::LOCALHOST.into()).unwrap();
-    load(&folder.path().join("bucket"), "", &bucket);
-    std::fs::write(folder.path().join(CONFIG), bucket.settings("production")).unwrap();
-    (folder, bucket)
+    load(&directory.path().join("bucket"), "", &bucket);
+    std::fs::write(directory.path().join(CONFIG), bucket.settings("production")).unwrap();
+    (directory, bucket)
 }
 
-fn load(folder: &Path, prefix: &str, bucket: &bucket::Server) {
-    for entry in std::fs::read_dir(folder).unwrap().map(Result::unwrap) {
+fn load(directory: &Path, prefix: &str, bucket: &bucket::Server) {
+    for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let key = format!("{prefix}{}", entry.file_name().display());
         let metadata = entry.metadata().unwrap();
         if metadata.is_dir() {
@@ -34,14 +34,14 @@ fn load(folder: &Path, prefix: &str, bucket: &bucket::Server) {
 
 /// Restores from `source`, and returns the ConfigMaps and Secrets of the namespace `shop`.
 async fn restored(source: &str) -> Vec<String> {
-    let (folder, _bucket) = served();
-    let folder = folder.path();
+    let (directory, _bucket) = served();
+    let directory = directory.path();
     let words = ["snapshot", "restore", source, "--recovery-key=recovery.key", "--data-dir=data"];
-    let output = coracle(folder, &words).output().unwrap();
+    let output = coracle(directory, &words).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    std::fs::write(folder.join(CONFIG), "").unwrap();
-    let mut server = Server::start(folder, &folder.join("data"));
-    let client = server.client(folder).await;
+    std::fs::write(directory.join(CONFIG), "").unwrap();
+    let mut server = Server::start(directory, &directory.join("data"));
+    let client = server.client(directory).await;
     let mut found = Vec::new();
     for plural in ["configmaps", "secrets"] {
         let list = get(&client, &format!("/api/v1/namespaces/shop/{plural}")).await.unwrap();

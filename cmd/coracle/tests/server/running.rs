@@ -41,32 +41,32 @@ fn reserve_port() -> TcpSocket {
     socket
 }
 
-pub fn coracle(folder: &Path, words: &[&str]) -> Command {
+pub fn coracle(directory: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
     let kept = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("CORACLE_"));
-    command.env_clear().envs(kept).current_dir(folder).stdin(Stdio::null());
+    command.env_clear().envs(kept).current_dir(directory).stdin(Stdio::null());
     command.args(words).args(["--config", CONFIG]);
     command
 }
 
 impl Server {
     /// Starts a server without control loops, so that nothing changes its data.
-    pub fn start(folder: &Path, data: &Path) -> Self {
-        Self::start_with(folder, data, &[NO_AGENT, NO_SCHEDULER, NO_CONTROLLERS])
+    pub fn start(directory: &Path, data: &Path) -> Self {
+        Self::start_with(directory, data, &[NO_AGENT, NO_SCHEDULER, NO_CONTROLLERS])
     }
 
-    pub fn start_with(folder: &Path, data: &Path, flags: &[&str]) -> Self {
-        let log = folder.join("log");
+    pub fn start_with(directory: &Path, data: &Path, flags: &[&str]) -> Self {
+        let log = directory.join("log");
         let file = File::create(&log).unwrap();
         let reserved = [reserve_port(), reserve_port()];
         let [port, peer_port] = reserved.each_ref().map(|socket| socket.local_addr().unwrap().port());
-        let process = coracle(folder, &["server"])
+        let process = coracle(directory, &["server"])
             .args(flags)
             .args(["--disable-snapshots", "--bind-address=127.0.0.1", "--node-ip=127.0.0.1"])
             .arg(format!("--https-listen-port={port}"))
             .arg(format!("--peer-port={peer_port}"))
             .arg(format!("--data-dir={}", data.display()))
-            .arg(format!("--run-dir={}", folder.join("run").display()))
+            .arg(format!("--run-dir={}", directory.join("run").display()))
             .arg("--write-kubeconfig=kubeconfig")
             .stdout(file.try_clone().unwrap())
             .stderr(file)
@@ -75,10 +75,10 @@ impl Server {
     }
 
     /// Waits until the server is ready, and returns a client.
-    pub async fn client(&mut self, folder: &Path) -> client::Client {
+    pub async fn client(&mut self, directory: &Path) -> client::Client {
         let started = Instant::now();
         loop {
-            if let Ok(client) = client::from_kubeconfig(&folder.join("kubeconfig")).await
+            if let Ok(client) = client::from_kubeconfig(&directory.join("kubeconfig")).await
                 && get(&client, "/readyz").await.is_ok()
             {
                 return client;

@@ -94,16 +94,16 @@ async fn check(client: &client::Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn profiles_within_the_server() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join(CONFIG), "scheduler-config: scheduler.yaml\n").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join(CONFIG), "scheduler-config: scheduler.yaml\n").unwrap();
     let (port, asked) = extender();
     let extender = format!(
         "extenders: [{{ urlPrefix: 'http://127.0.0.1:{port}', filterVerb: filter, nodeCacheCapable: true, \
          managedResources: [{{ name: example.com/gpu, ignoredByScheduler: true }}] }}]"
     );
-    std::fs::write(folder.path().join("scheduler.yaml"), format!("{PROFILES}{extender}")).unwrap();
-    let mut server = Server::start_with(folder.path(), &folder.path().join("data"), &[NO_AGENT, NO_CONTROLLERS]);
-    let client = server.client(folder.path()).await;
+    std::fs::write(directory.path().join("scheduler.yaml"), format!("{PROFILES}{extender}")).unwrap();
+    let mut server = Server::start_with(directory.path(), &directory.path().join("data"), &[NO_AGENT, NO_CONTROLLERS]);
+    let client = server.client(directory.path()).await;
     check(&client).await;
     assert_eq!(asked.load(Ordering::Relaxed), 0, "these pods do not concern the extender");
     create_pod(&client, "gpu", "fill-nodes", json!({ "cpu": "1", "example.com/gpu": "1" })).await;
@@ -124,28 +124,28 @@ impl Drop for Ended {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn profiles_of_a_scheduler_alone() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join(CONFIG), "").unwrap();
-    let data = folder.path().join("data");
-    let mut server = Server::start_with(folder.path(), &data, &[NO_AGENT, NO_CONTROLLERS, NO_SCHEDULER]);
-    let client = server.client(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join(CONFIG), "").unwrap();
+    let data = directory.path().join("data");
+    let mut server = Server::start_with(directory.path(), &data, &[NO_AGENT, NO_CONTROLLERS, NO_SCHEDULER]);
+    let client = server.client(directory.path()).await;
     let connection = "clientConnection: { kubeconfig: kubeconfig, qps: 100 }\nleaderElection: { leaderElect: false }\n";
-    std::fs::write(folder.path().join(CONFIG), format!("{PROFILES}{connection}")).unwrap();
-    let process = coracle(folder.path(), &["scheduler"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    std::fs::write(directory.path().join(CONFIG), format!("{PROFILES}{connection}")).unwrap();
+    let process = coracle(directory.path(), &["scheduler"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let _scheduler = Ended(process);
     check(&client).await;
 }
 
 #[test]
 fn faults_of_the_file_are_named() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let refusal = |words: &[&str], text: &str| {
-        std::fs::write(folder.path().join("scheduler.yaml"), text).unwrap();
-        let output = coracle(folder.path(), words).output().unwrap();
+        std::fs::write(directory.path().join("scheduler.yaml"), text).unwrap();
+        let output = coracle(directory.path(), words).output().unwrap();
         assert!(!output.status.success());
         String::from_utf8(output.stderr).unwrap()
     };
-    let file = folder.path().join(CONFIG);
+    let file = directory.path().join(CONFIG);
     std::fs::write(&file, "scheduler-config: scheduler.yaml\n").unwrap();
     let kubeconfig = format!("{PROFILES}clientConnection: {{ kubeconfig: a }}");
     for (text, expected) in [

@@ -63,24 +63,24 @@ fn code(outcome: kube::Result<String>) -> u16 {
 
 #[tokio::test]
 async fn the_settings_of_kube_apiserver_take_effect() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let folder = folder.path();
+    let directory = directory.path();
     let hook = kubeconfig(json!({ "server": format!("http://{}/review", listener.local_addr().unwrap()) }), json!({}));
     std::thread::spawn(move || listener.incoming().try_for_each(|stream| review(stream?)));
     for (name, text) in [(CONFIG, SETTINGS), ("hook.yaml", &hook), ("admission.yaml", ADMISSION), ("audit.yaml", AUDIT)]
     {
-        std::fs::write(folder.join(name), text).unwrap();
+        std::fs::write(directory.join(name), text).unwrap();
     }
-    let mut server = Server::start(folder, &folder.join("data"));
-    let admin = server.client(folder).await;
+    let mut server = Server::start(directory, &directory.join("data"));
+    let admin = server.client(directory).await;
 
     for (token, resource, expected) in
         [("of-ann", "configmaps", 200), ("of-ann", "secrets", 403), ("other", "configmaps", 401)]
     {
         let cluster = json!({ "server": format!("https://127.0.0.1:{}", server.port), "certificate-authority": "data/server/tls/server-ca.crt" });
-        std::fs::write(folder.join("user.yaml"), kubeconfig(cluster, json!({ "token": token }))).unwrap();
-        let user = client::from_kubeconfig(&folder.join("user.yaml")).await.unwrap();
+        std::fs::write(directory.join("user.yaml"), kubeconfig(cluster, json!({ "token": token }))).unwrap();
+        let user = client::from_kubeconfig(&directory.join("user.yaml")).await.unwrap();
         assert_eq!(code(get(&user, &format!("/api/v1/{resource}")).await), expected, "{token} {resource}");
     }
     let create = |namespace: &str| {
@@ -93,7 +93,7 @@ async fn the_settings_of_kube_apiserver_take_effect() {
     assert!(create("kube-system").await.unwrap().contains(r#""imagePullPolicy":"Always""#));
     assert!(get(&admin, "/.well-known/openid-configuration").await.unwrap().contains("https://issuer.example"));
 
-    let events = std::fs::read_to_string(folder.join("audit.log")).unwrap();
+    let events = std::fs::read_to_string(directory.join("audit.log")).unwrap();
     let events = events.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let seen: Vec<_> =
         events.map(|event| format!("{} {}", event["objectRef"]["resource"], event["responseStatus"]["code"])).collect();
@@ -102,7 +102,7 @@ async fn the_settings_of_kube_apiserver_take_effect() {
 
 #[test]
 fn an_error_in_the_configuration_file_shows_no_token() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for text in [
         "token: sesame\n  node-name: [",
         "token: \"sesame\nnode-name: a",
@@ -110,8 +110,8 @@ fn an_error_in_the_configuration_file_shows_no_token() {
         "token: *sesame",
         "token: {sesame: 1}",
     ] {
-        std::fs::write(folder.path().join(CONFIG), text).unwrap();
-        let output = coracle(folder.path(), &["agent", "--data-dir=data"]).output().unwrap();
+        std::fs::write(directory.path().join(CONFIG), text).unwrap();
+        let output = coracle(directory.path(), &["agent", "--data-dir=data"]).output().unwrap();
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && message.contains(CONFIG) && !message.contains("sesame"), "{message}");
     }

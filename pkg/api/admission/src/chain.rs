@@ -134,7 +134,7 @@ impl Chain {
     }
 
     /// Runs `judge`, which reads this server's state. If it refuses, the state may lack a recent write of another
-    /// server: waits until this server has caught up, then runs `judge` again. Without a majority the client gets the
+    /// server: waits until this server has caught up, then runs `judge` again. Without a quorum the client gets the
     /// 503 of the wait, not a refusal that may be wrong.
     async fn sure(&self, mut judge: impl FnMut() -> ApiResult<()> + Send) -> ApiResult<()> {
         match judge() {

@@ -128,7 +128,7 @@ impl Reader for Behind {
     }
 
     async fn catch_up(&self) -> ApiResult<bool> {
-        let news = self.1.clone().ok_or_else(|| ApiError::service_unavailable("no majority"))?;
+        let news = self.1.clone().ok_or_else(|| ApiError::service_unavailable("no quorum"))?;
         self.0.put(news);
         Ok(true)
     }

@@ -2,7 +2,7 @@
 //! columns.
 //!
 //! The crate knows nothing of storage, HTTP or controllers. Start reading at [`resource`], the definition of a row,
-//! then [`rows`], the list of all of them. Each API group has a folder with its rows and, per kind, defaults,
+//! then [`rows`], the list of all of them. Each API group has a directory with its rows and, per kind, defaults,
 //! validation and cells.
 
 mod built_in;

@@ -19,7 +19,7 @@ const REMEMBERED_MAX: usize = 4096;
 const NICE: i32 = 10;
 const THREAD_NAME: &str = "slow-lane";
 
-/// Half of the processors at most. It starts with the first expensive request; `None` if that failed.
+/// Half of the CPUs at most. It starts with the first expensive request; `None` if that failed.
 pub static SLOW_LANE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let threads = std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2));
     // The lane works with any priority.

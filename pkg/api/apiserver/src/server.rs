@@ -31,7 +31,7 @@ impl Server {
     }
 
     /// Sets the client certificate for aggregated API servers. They trust the user headers of a certificate that the
-    /// authority in `client_authorities.request_header` signed.
+    /// CA in `client_authorities.request_header` signed.
     #[must_use]
     pub fn fronting(self, identity: pki::Identity) -> Self {
         self.0.aggregation.outbound.identify(identity);
@@ -46,12 +46,12 @@ impl Server {
         Ok(())
     }
 
-    /// Checks until shutdown that this server reaches a majority. Call it before [`Self::start`], which needs one.
-    pub fn follow_majority(&self) {
-        controllers::majority::start(&self.0);
+    /// Checks until shutdown that this server reaches a quorum. Call it before [`Self::start`], which needs one.
+    pub fn follow_quorum(&self) {
+        controllers::quorum::start(&self.0);
     }
 
-    /// Waits until the server has started and reaches a majority, or until that is not so.
+    /// Waits until the server has started and reaches a quorum, or until that is not so.
     pub async fn becomes_ready(&self, is_ready: bool) {
         self.0.readiness.becomes(is_ready).await;
     }

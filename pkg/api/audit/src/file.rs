@@ -42,12 +42,12 @@ impl RotatingFile {
         self.path == Path::new("-")
     }
 
-    fn folder(&self) -> &Path {
-        self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    fn directory(&self) -> &Path {
+        self.path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
     fn create(&self) -> io::Result<(File, u64)> {
-        DirBuilder::new().recursive(true).mode(0o700).create(self.folder())?;
+        DirBuilder::new().recursive(true).mode(0o700).create(self.directory())?;
         let file = File::options().append(true).create(true).mode(0o600).open(&self.path)?;
         let length = file.metadata()?.len();
         Ok((file, length))
@@ -86,12 +86,12 @@ impl RotatingFile {
     fn rotate(&self, now: Timestamp) -> io::Result<()> {
         let start = format!("{}-", self.path.file_stem().unwrap_or_default().display());
         let end = self.path.extension().map(|extension| format!(".{}", extension.display())).unwrap_or_default();
-        fs::rename(&self.path, self.folder().join(format!("{start}{}{end}", now.strftime(TIME))))?;
+        fs::rename(&self.path, self.directory().join(format!("{start}{}{end}", now.strftime(TIME))))?;
         let time_of = |name: &str| {
             let time = DateTime::strptime(TIME, name.strip_prefix(&start)?.strip_suffix(&end)?).ok()?;
             TimeZone::UTC.to_timestamp(time).ok()
         };
-        let files = fs::read_dir(self.folder())?.flatten();
+        let files = fs::read_dir(self.directory())?.flatten();
         let mut backups: Vec<_> =
             files.filter_map(|file| Some((time_of(file.file_name().to_str()?)?, file.path()))).collect();
         backups.sort_unstable_by(|a, b| b.cmp(a));
@@ -112,16 +112,16 @@ mod tests {
 
     #[test]
     fn full_files_are_renamed_and_old_ones_removed() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let old = ["audit-2020-01-01T00-00-00.000.log", "audit-notes.log"];
-        old.iter().for_each(|name| fs::write(folder.path().join(name), "").unwrap());
-        let path = folder.path().join("audit.log");
+        old.iter().for_each(|name| fs::write(directory.path().join(name), "").unwrap());
+        let path = directory.path().join("audit.log");
         let mut log = RotatingFile::open(&path, Rotation { bytes_max: 10, backups_max: 5, days_max: 30 }).unwrap();
         assert!(["1234", "5678", "9"].iter().all(|event| log.append(event)));
         let read = |file: io::Result<fs::DirEntry>| fs::read_to_string(file.unwrap().path()).unwrap();
-        let mut texts: Vec<String> = fs::read_dir(folder.path()).unwrap().map(read).collect();
+        let mut texts: Vec<String> = fs::read_dir(directory.path()).unwrap().map(read).collect();
         texts.sort();
         assert_eq!(texts, ["", "1234\n5678\n", "9\n"]);
-        assert!(folder.path().join(old[1]).exists());
+        assert!(directory.path().join(old[1]).exists());
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::errors::from_storage;
 
 pub const LIFETIME: Duration = Duration::from_secs(3600);
-/// The delay after a failed deletion, as while the store has no majority. Followers give the leader this long, too.
+/// The delay after a failed deletion, as while the store has no quorum. Followers give the leader this long, too.
 const RETRY: Duration = Duration::from_secs(60);
 const PREFIX: &str = "/registry/core/events/";
 

@@ -13,17 +13,17 @@ use crate::node::LocalNode;
 pub struct CheckedNode {
     /// Without the connections to the cluster.
     pub kubelet: kubelet::Config,
-    pub cni: CniFolders,
+    pub cni: CniDirectories,
 }
 
 /// Where the container runtime looks for network plugins and their configuration.
-pub struct CniFolders {
+pub struct CniDirectories {
     pub bin: PathBuf,
     pub conf: PathBuf,
 }
 
-impl CniFolders {
-    /// Asks a runtime that is already running, and falls back to the usual folders.
+impl CniDirectories {
+    /// Asks a runtime that is already running, and falls back to the usual directories.
     async fn of_runtime(endpoint: &str) -> anyhow::Result<Self> {
         let setup = cri::Remote::new(endpoint)?.setup().await?;
         Ok(Self {
@@ -56,7 +56,7 @@ impl CheckedNode {
     }
 }
 
-async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniFolders)> {
+async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniDirectories)> {
     if let Some(endpoint) = &node.options.container_runtime_endpoint {
         let given = node.options.containerd.given();
         if !given.is_empty() {
@@ -70,7 +70,7 @@ async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniFold
         {
             tracing::warn!("registries.yaml does not apply with --container-runtime-endpoint; configure that runtime");
         }
-        let cni = CniFolders::of_runtime(endpoint).await;
+        let cni = CniDirectories::of_runtime(endpoint).await;
         let cni = cni.with_context(|| format!("--container-runtime-endpoint {endpoint}: no runtime answers"))?;
         return Ok((Runtime::Endpoint(endpoint.clone()), cni));
     }
@@ -83,7 +83,7 @@ async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniFold
         }
     }
     let private = private_runtime(node)?;
-    let cni = CniFolders { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() };
+    let cni = CniDirectories { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() };
     Ok((Runtime::Private(Box::new(private)), cni))
 }
 

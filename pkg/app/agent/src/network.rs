@@ -14,7 +14,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use netlink::Event;
 
-use crate::checked_node::CniFolders;
+use crate::checked_node::CniDirectories;
 use crate::node::LocalNode;
 
 /// How long to wait for more changes of the machine after the first.
@@ -24,7 +24,7 @@ const HOST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Configures the pod network as soon as the node has its pod CIDRs, and maintains the routes to other nodes' pods.
 /// These are separate tasks, so that a node that cannot reach others still runs pods.
-pub fn start_pods(node: &LocalNode, cni: &CniFolders, informers: Informers, shutdown: &Shutdown) -> anyhow::Result<()> {
+pub fn start_pods(node: &LocalNode, cni: &CniDirectories, informers: Informers, shutdown: &Shutdown) -> anyhow::Result<()> {
     let options = &node.options;
     if options.flannel_backend() == "none" {
         return Ok(());

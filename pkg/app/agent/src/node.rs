@@ -27,11 +27,11 @@ pub struct LocalNode {
     pub silent_nodes: reachability::SilentNodes,
 }
 
-/// What the kubelet's own API presents, and the authority of its clients.
+/// What the kubelet's own API presents, and the CA of its clients.
 pub struct KubeletTls {
     pub identity: pki::Identity,
     pub clients: pki::ClientVerifier,
-    /// The authorities of other kubelets, and the identity that this node shows them.
+    /// The CAs of other kubelets, and the identity that this node shows them.
     pub for_peers: (pki::Roots, pki::Identity),
     pub for_guard: kubelet::permits::Access,
 }

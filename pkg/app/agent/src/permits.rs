@@ -12,7 +12,7 @@ use kubelet::permits::{Access, Settings};
 
 pub fn settings(options: &NodeOptions, access: Access) -> Settings {
     Settings {
-        folder: options.run_dir.join("guard"),
+        directory: options.run_dir.join("guard"),
         duration: options.permits.permit_duration,
         watchdog: options.permits.watchdog_device.clone(),
         access,
@@ -28,11 +28,11 @@ fn count_voters(client: Client) -> BoxFuture<'static, kube::Result<Option<usize>
 }
 
 /// `coracle guard`.
-pub fn guard(folder: PathBuf) -> anyhow::Result<()> {
+pub fn guard(directory: PathBuf) -> anyhow::Result<()> {
     component_base::logging::init("warn")?;
     host::host_names::use_no_modules();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let outcome = runtime.block_on(guard::process::run(guard::Folder(folder)));
+    let outcome = runtime.block_on(guard::process::run(guard::Directory(directory)));
     // A lookup of a server's name may hang.
     runtime.shutdown_background();
     outcome.context("the guard")

@@ -64,9 +64,9 @@ async fn run_on(fleet: &Fleet<'_>, command: ClusterCommand, path: &Path) -> anyh
 
 /// Lets the store read the file `FORMAT` of another machine.
 fn store_ids(text: &str) -> Option<StoreIds> {
-    let folder = tempfile::tempdir().ok()?;
-    std::fs::write(folder.path().join("FORMAT"), text).ok()?;
-    let owner = membership::store_owner(folder.path()).ok()??;
+    let directory = tempfile::tempdir().ok()?;
+    std::fs::write(directory.path().join("FORMAT"), text).ok()?;
+    let owner = membership::store_owner(directory.path()).ok()??;
     Some(StoreIds { member: owner.member, cluster: owner.cluster?, earlier: owner.earlier })
 }
 

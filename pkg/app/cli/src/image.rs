@@ -51,12 +51,12 @@ async fn import(remote: &Remote, file: &Path, root_dir: &Path) -> anyhow::Result
 }
 
 /// An archive is read out of order, so it needs a file. `/tmp` may be in memory.
-fn copy_input(folder: &Path) -> anyhow::Result<tempfile::NamedTempFile> {
+fn copy_input(directory: &Path) -> anyhow::Result<tempfile::NamedTempFile> {
     ensure!(
         !std::io::stdin().is_terminal(),
         "standard input is a terminal; try `docker save IMAGE | coracle image import -`"
     );
-    let mut copy = tempfile::NamedTempFile::new_in(folder)?;
+    let mut copy = tempfile::NamedTempFile::new_in(directory)?;
     let bar = bar("reading {bytes} {bytes_per_sec}");
     let copied = std::io::copy(&mut bar.wrap_read(std::io::stdin().lock()), &mut copy);
     bar.finish_and_clear();

@@ -26,7 +26,7 @@ pub async fn certificate(command: CertificateCommand) -> anyhow::Result<()> {
         CertificateCommand::RotateCa { admin, force } => {
             perform(&admin, Operation::RotateAuthorities { force }).await?;
             println!("Old kubeconfigs no longer work: copy the new one and server/token to wherever you keep them.");
-            println!("Then run `coracle snapshot save`, because an older snapshot brings the old authorities back.");
+            println!("Then run `coracle snapshot save`, because an older snapshot brings the old CAs back.");
             return Ok(());
         }
         CertificateCommand::RevokeAdmin(admin) => (admin, Operation::RevokeAdmin),
@@ -120,7 +120,7 @@ fn check(report: Report) -> anyhow::Result<()> {
     }
     ensure!(
         !servers.iter().any(|server| server.is_replacing_authorities),
-        "the authorities are only partly replaced; `coracle certificate rotate-ca` goes on"
+        "the CAs are only partly replaced; `coracle certificate rotate-ca` goes on"
     );
     ensure!(
         servers.windows(2).all(|pair| pair[0].generation == pair[1].generation),
@@ -129,7 +129,7 @@ fn check(report: Report) -> anyhow::Result<()> {
     let mut all = servers.iter().flat_map(|server| &server.certificates);
     match all.find(|one| days(one.not_after) < DAYS_MIN) {
         Some(one) => {
-            bail!("{} expires soon; run `coracle certificate rotate-ca` for an authority, or else `rotate`", one.name)
+            bail!("{} expires soon; run `coracle certificate rotate-ca` for a CA, or else `rotate`", one.name)
         }
         None => Ok(()),
     }
@@ -144,7 +144,7 @@ fn status(report: Report) -> anyhow::Result<()> {
         let place = match (&server.secrets_key, server.is_key_from_file) {
             (None, _) => "-",
             (_, true) => "key file",
-            (_, false) => "data folder",
+            (_, false) => "data directory",
         };
         vec![[
             server.secrets_key.as_deref().unwrap_or("none").to_owned(),

@@ -5,7 +5,7 @@ use backup::restore::{self, RESET_FLAG};
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::durable;
 use config::ServerOptions;
-use membership::ServerFolder;
+use membership::ServerDirectory;
 use membership::reset::describe_aside;
 
 use crate::restore::{Steps, restore_snapshot};
@@ -28,7 +28,7 @@ pub fn run(options: &ServerOptions) -> anyhow::Result<()> {
     println!("Making this server the only one of its cluster, with its current data.");
     let mut steps = Steps::begin();
     // Otherwise the next start would repeat an interrupted join and delete the data.
-    ServerFolder::of(data_dir).complete_join()?;
+    ServerDirectory::of(data_dir).complete_join()?;
     let reset = restore::reset(data_dir, SystemClock.wall().as_secs(), &mut |what| steps.done(&what))?;
     steps.done(&format!("put it into place{}", describe_aside(reset.aside.as_ref())));
     steps.end();

@@ -1,4 +1,4 @@
-//! Restores a snapshot into a data folder.
+//! Restores a snapshot into a data directory.
 
 use std::path::Path;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! `coracle snapshot`: over the API if the server runs, otherwise directly in its folder.
+//! `coracle snapshot`: over the API if the server runs, otherwise directly in its directory.
 
 mod drill;
 mod lines;
@@ -13,11 +13,11 @@ use admin_api::snapshots::{
     DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
 use anyhow::{Context as _, anyhow, bail};
-use backup::folder::{self, Listed};
-use backup::keeper::snapshot_folder;
+use backup::directory::{self, Listed};
+use backup::keeper::snapshot_directory;
 use client::{Client, raw};
 use config::joining::AdminOptions;
-use config::snapshots::{Output, SnapshotArguments, SnapshotCommand, SnapshotFolderOptions};
+use config::snapshots::{Output, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
 use futures::{Stream, StreamExt as _};
 use host::identity::node_name;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -30,7 +30,7 @@ use crate::admin;
 use crate::restore::{Steps, format_time, restore_archive};
 
 pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
-    let snapshots = ServerSnapshots(arguments.folder);
+    let snapshots = ServerSnapshots(arguments.directory);
     match arguments.command {
         SnapshotCommand::Save { name } => snapshots.save(&name).await,
         SnapshotCommand::Ls { output, bucket } => snapshots.list(output, open_bucket(&bucket)?).await,
@@ -40,18 +40,18 @@ pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
         }
         SnapshotCommand::Restore(source) => {
             let steps = Steps::begin();
-            let Source { path, archive, replaces } = source::read_and_warn(&source, &snapshots.folder()).await?;
+            let Source { path, archive, replaces } = source::read_and_warn(&source, &snapshots.directory()).await?;
             restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
         }
         SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
-            let archive = source::read_and_warn(&source, &snapshots.folder()).await?.archive;
+            let archive = source::read_and_warn(&source, &snapshots.directory()).await?.archive;
             let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
             let export = export::export(&archive.state, keys, namespace.as_deref())?;
             export.notes.iter().for_each(|note| eprintln!("note: {note}"));
             print!("{}", export.yaml);
             Ok(())
         }
-        SnapshotCommand::Drill(options) => drill::run(options, &snapshots.folder()).await,
+        SnapshotCommand::Drill(options) => drill::run(options, &snapshots.directory()).await,
         SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
         SnapshotCommand::Choose { line, bucket } => lines::choose(&source::require_bucket(&bucket)?, line).await,
         SnapshotCommand::Keygen { file } => source::create_key(&file),
@@ -59,11 +59,11 @@ pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
 }
 
 /// Where the snapshots of this machine's server are.
-struct ServerSnapshots(SnapshotFolderOptions);
+struct ServerSnapshots(SnapshotDirectoryOptions);
 
 impl ServerSnapshots {
-    fn folder(&self) -> PathBuf {
-        snapshot_folder(&self.0.data_dir, self.0.snapshot_dir.as_deref())
+    fn directory(&self) -> PathBuf {
+        snapshot_directory(&self.0.data_dir, self.0.snapshot_dir.as_deref())
     }
 
     /// A client for the server, or `None` without a kubeconfig.
@@ -86,15 +86,15 @@ impl ServerSnapshots {
         self.request("GET", SNAPSHOTS_PATH, &Value::Null).await
     }
 
-    /// The snapshot folder of a stopped server.
-    fn offline_folder(&self) -> anyhow::Result<PathBuf> {
-        let folder = self.folder();
-        if !folder.exists() {
+    /// The snapshot directory of a stopped server.
+    fn offline_directory(&self) -> anyhow::Result<PathBuf> {
+        let directory = self.directory();
+        if !directory.exists() {
             let kubeconfig = self.0.kubeconfig.display();
-            bail!("no server answers (--kubeconfig {kubeconfig}), and there is no {}", folder.display());
+            bail!("no server answers (--kubeconfig {kubeconfig}), and there is no {}", directory.display());
         }
-        eprintln!("No server answers; using the folder {}.", folder.display());
-        Ok(folder)
+        eprintln!("No server answers; using the directory {}.", directory.display());
+        Ok(directory)
     }
 
     async fn save(&self, name: &str) -> anyhow::Result<()> {
@@ -139,8 +139,8 @@ impl ServerSnapshots {
         let mut all = match self.request_list().await? {
             Some(answer) => answer.snapshots,
             // A new machine has only the bucket.
-            None if bucket.is_some() && !self.folder().exists() => Vec::new(),
-            None => folder::list(&self.offline_folder()?)?,
+            None if bucket.is_some() && !self.directory().exists() => Vec::new(),
+            None => directory::list(&self.offline_directory()?)?,
         };
         let in_bucket = async || {
             let Some(bucket) = &bucket else { return Ok(Vec::new()) };
@@ -163,9 +163,9 @@ impl ServerSnapshots {
                 println!("snapshot {name:?} deleted");
                 continue;
             }
-            folder::check_name(name)?;
+            directory::check_name(name)?;
             if self.request::<DeletedSnapshots>("DELETE", &snapshot_path(name), &Value::Null).await?.is_none() {
-                folder::delete(&self.offline_folder()?, name)?;
+                directory::delete(&self.offline_directory()?, name)?;
             }
             println!("snapshot {name:?} deleted");
         }
@@ -176,7 +176,7 @@ impl ServerSnapshots {
         let request = json!(PruneRequest { name: name.to_owned(), retention: keep });
         let deleted = match self.request("DELETE", SNAPSHOTS_PATH, &request).await? {
             Some(DeletedSnapshots { deleted }) => deleted,
-            None => folder::prune(&self.offline_folder()?, name, &node_name(self.0.node_name.as_deref())?, keep)?,
+            None => directory::prune(&self.offline_directory()?, name, &node_name(self.0.node_name.as_deref())?, keep)?,
         };
         deleted.iter().for_each(|name| println!("snapshot {name:?} deleted"));
         let Some(bucket) = bucket else { return Ok(()) };

@@ -6,7 +6,7 @@ use std::path::Path;
 use admin_api::paths::STORE_PATH;
 use admin_api::store::{StoreReport, format_size};
 use anyhow::bail;
-use backup::keeper::snapshot_folder;
+use backup::keeper::snapshot_directory;
 use config::joining::AdminOptions;
 use config::store::{Form, StoreCommand};
 use serde::Deserialize as _;
@@ -78,7 +78,7 @@ fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: Form) -> anyhow:
         bail!("--data-dir {} has no store of a server", data_dir.display());
     }
     let mut files = storage::verify(&db)?;
-    files.extend(snapshots(&snapshot_folder(data_dir, snapshot_dir))?);
+    files.extend(snapshots(&snapshot_directory(data_dir, snapshot_dir))?);
     match output {
         Form::Table => print!("{}", listing(&files)),
         Form::Json => println!("{}", serde_json::to_string_pretty(&files_value(&files))?),
@@ -87,7 +87,7 @@ fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: Form) -> anyhow:
     if !damaged.is_empty() {
         let remedy = match damaged.iter().all(|file| file.starts_with(SNAPSHOTS)) {
             true => "delete it, and save another",
-            false => "let this server join again with an empty folder, or restore a snapshot",
+            false => "let this server join again with an empty directory, or restore a snapshot",
         };
         bail!("damaged: {}; {remedy}", damaged.join(", "));
     }
@@ -97,12 +97,12 @@ fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: Form) -> anyhow:
 /// The prefix of snapshots in the list of files.
 const SNAPSHOTS: &str = "snapshots/";
 
-/// Checks all snapshots of a folder.
-fn snapshots(folder: &Path) -> anyhow::Result<Vec<Verified>> {
-    let read = |listed: backup::folder::Listed| {
+/// Checks all snapshots of a directory.
+fn snapshots(directory: &Path) -> anyhow::Result<Vec<Verified>> {
+    let read = |listed: backup::directory::Listed| {
         let mut file =
             Verified { file: format!("{SNAPSHOTS}{}", listed.name), bytes: listed.size, ..Verified::default() };
-        match backup::restore::open(&folder.join(&listed.name)) {
+        match backup::restore::open(&directory.join(&listed.name)) {
             Ok(archive) => {
                 let state = &archive.state;
                 file.contents = format!("{} records at revision {}", state.len(), state.revision());
@@ -111,7 +111,7 @@ fn snapshots(folder: &Path) -> anyhow::Result<Vec<Verified>> {
         }
         file
     };
-    Ok(backup::folder::list(folder)?.into_iter().map(read).collect())
+    Ok(backup::directory::list(directory)?.into_iter().map(read).collect())
 }
 
 /// A line for each file, and one for each of its problems.

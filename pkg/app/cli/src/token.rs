@@ -34,7 +34,7 @@ async fn secrets(admin: &AdminOptions) -> anyhow::Result<Api<Secret>> {
     Ok(Api::namespaced(connect(admin).await?, NAMESPACE))
 }
 
-/// The authority whose hash is in tokens. During `rotate-ca`, a kubeconfig has others after it.
+/// The CA whose hash is in tokens. During `rotate-ca`, a kubeconfig has others after it.
 fn signing_authority(admin: &AdminOptions) -> anyhow::Result<String> {
     let trusted = pki::tls::certs_from_pem(client::authority(&admin.kubeconfig)?.as_bytes())?;
     Ok(trusted.first().map(|signer| pki::to_pem("CERTIFICATE", signer)).unwrap_or_default())

@@ -219,8 +219,8 @@ mod tests {
     use super::*;
 
     fn expand_with(files: &[(&str, &str)], extra: &[&str]) -> anyhow::Result<Vec<String>> {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        std::fs::create_dir(dir.path().join("config.yaml.d")).expect("the drop-in folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        std::fs::create_dir(dir.path().join("config.yaml.d")).expect("the drop-in directory");
         for (name, text) in files {
             std::fs::write(dir.path().join(name), text).expect("the file is written");
         }

@@ -45,7 +45,7 @@ pub fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
     } else if explicit {
         bail!("--config {}: no such file", path.display());
     }
-    if let Ok(entries) = std::fs::read_dir(drop_in_folder(path)) {
+    if let Ok(entries) = std::fs::read_dir(drop_in_directory(path)) {
         let mut drop_ins: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
         drop_ins.retain(|p| is_drop_in(p));
         drop_ins.sort();
@@ -54,10 +54,10 @@ pub fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-pub fn drop_in_folder(path: &Path) -> PathBuf {
-    let mut folder = path.as_os_str().to_owned();
-    folder.push(".d");
-    folder.into()
+pub fn drop_in_directory(path: &Path) -> PathBuf {
+    let mut directory = path.as_os_str().to_owned();
+    directory.push(".d");
+    directory.into()
 }
 
 pub fn is_drop_in(file: &Path) -> bool {

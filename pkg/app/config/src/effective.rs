@@ -40,7 +40,7 @@ impl Effective {
             ["coracle"].into_iter().chain(invocation.arguments.iter().map(String::as_str)).map(Into::into).collect();
         let variable = invocation.environment.get(config_sources::VARIABLE).map(OsString::from);
         let (path, is_named) = config_sources::config_path_or(&line, variable);
-        let path = invocation.folder.join(path);
+        let path = invocation.directory.join(path);
         let (line, problems) = config_file::with_usable_settings(&cli, line, &settings_in(&path, is_named, read)?);
         let flags = || command.get_arguments().filter(|flag| flag.get_id() != "help");
         let matches = Command::new("coracle").args(flags().map(unchecked)).try_get_matches_from(&line[1..]);
@@ -87,9 +87,9 @@ pub fn agreed<'a>(candidates: &'a [Effective], key: &str) -> anyhow::Result<Opti
 }
 
 fn settings_in(path: &Path, is_named: bool, read: ReadFiles<'_>) -> anyhow::Result<Settings> {
-    let folder = config_sources::drop_in_folder(path);
-    let mut files = read(&[path.to_owned(), folder.clone()])?;
-    files.retain(|(file, _)| file == path || (file.parent() == Some(&folder) && config_sources::is_drop_in(file)));
+    let directory = config_sources::drop_in_directory(path);
+    let mut files = read(&[path.to_owned(), directory.clone()])?;
+    files.retain(|(file, _)| file == path || (file.parent() == Some(&directory) && config_sources::is_drop_in(file)));
     files.sort_by_key(|(file, _)| (file != path, file.clone()));
     if is_named && files.first().is_none_or(|(file, _)| file != path) {
         bail!("--config {}: no such file", path.display());
@@ -113,7 +113,7 @@ fn value_of(flag: &Arg, matches: &ArgMatches, invocation: &Invocation) -> Value 
     let kind = flag.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str());
     if ["DIR", "FILE"].contains(&kind) {
         for text in texts.iter_mut().filter(|text| !text.is_empty()) {
-            *text = invocation.folder.join(&text).components().collect::<PathBuf>().display().to_string();
+            *text = invocation.directory.join(&text).components().collect::<PathBuf>().display().to_string();
         }
     }
     Value { texts, is_list: matches!(flag.get_action(), ArgAction::Append), is_secret: flag.is_hide_env_values_set() }
@@ -131,7 +131,7 @@ mod tests {
             source: String::new(),
             arguments: line.split(' ').map(str::to_owned).collect(),
             environment: variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
-            folder: "/".into(),
+            directory: "/".into(),
         };
         Effective::of(&invocation, &pretend(files))
     }
@@ -180,7 +180,7 @@ mod tests {
             data_dir("agent", &[("CORACLE_CONFIG_FILE", "/other.yaml")], &files),
         ];
         let expected = ["/var/lib/coracle", "/variable", "/file", "/drop-in", "/flag", "/other", "/other"];
-        assert_eq!(found, expected.map(|folder| Some(folder.to_owned())));
+        assert_eq!(found, expected.map(|directory| Some(directory.to_owned())));
     }
 
     #[test]

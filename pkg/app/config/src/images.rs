@@ -24,7 +24,7 @@ pub struct ImageOptions {
     /// credentialprovider/config.yaml in --data-dir if it exists]
     #[arg(long, value_name = "FILE")]
     image_credential_provider_config: Option<PathBuf>,
-    /// Folder with those programs [default: credentialprovider/bin in --data-dir]
+    /// Directory with those programs [default: credentialprovider/bin in --data-dir]
     #[arg(long, value_name = "DIR")]
     image_credential_provider_bin_dir: Option<PathBuf>,
     /// Use of the images' disk in percent above which the node removes unused images
@@ -68,7 +68,7 @@ pub struct ContainerdOptions {
     /// Never ask a registry itself if it has mirrors
     #[arg(long)]
     disable_default_registry_endpoint: bool,
-    /// Folder whose *.toml files add to containerd's configuration [default: /etc/coracle/containerd.d]
+    /// Directory whose *.toml files add to containerd's configuration [default: /etc/coracle/containerd.d]
     #[arg(long, value_name = "DIR")]
     containerd_config_dir: Option<PathBuf>,
     /// Runtime for pods without a RuntimeClass: crun, nvidia, runsc, or one from those files [default: runc]
@@ -126,7 +126,7 @@ pub struct ImageArguments {
     /// Configuration file of the node, used to find its runtime [default: /etc/coracle/config.yaml if it exists]
     #[arg(long, short = 'c', global = true, value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
     pub config: Option<PathBuf>,
-    /// Folder for all state
+    /// Directory for all state
     #[arg(
         long,
         short = 'd',
@@ -136,7 +136,7 @@ pub struct ImageArguments {
         default_value = "/var/lib/coracle"
     )]
     pub data_dir: PathBuf,
-    /// Folder for sockets
+    /// Directory for sockets
     #[arg(long, global = true, value_name = "DIR", default_value = "/run/coracle")]
     pub run_dir: PathBuf,
     /// Socket of the node's containerd [default: that of the private one]

@@ -1,4 +1,4 @@
-//! How this machine starts its server or agent: with which flags, variables and working folder.
+//! How this machine starts its server or agent: with which flags, variables and working directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ pub struct Invocation {
     /// The role, and then the flags.
     pub arguments: Vec<String>,
     pub environment: BTreeMap<String, String>,
-    pub folder: PathBuf,
+    pub directory: PathBuf,
 }
 
 /// The words after the program, if they run a server or an agent. Another program, such as `nice`, may come first.
@@ -32,7 +32,7 @@ impl Invocation {
             source: format!("coracle {}", arguments.first().map_or("", String::as_str)),
             arguments,
             environment: std::env::vars_os().filter_map(text).collect(),
-            folder: std::env::current_dir().context("the working folder")?,
+            directory: std::env::current_dir().context("the working directory")?,
         })
     }
 
@@ -50,7 +50,7 @@ impl Invocation {
         };
         link("ns/mnt")
             .filter(|namespace| std::fs::read_link("/proc/self/ns/mnt").is_ok_and(|own| own == *namespace))?;
-        // Any user can start a process with such a name, and must not decide which folder root deletes.
+        // Any user can start a process with such a name, and must not decide which directory root deletes.
         let owner = |path: &Path| std::fs::metadata(path).ok().map(|found| std::os::unix::fs::MetadataExt::uid(&found));
         owner(process).filter(|user| owner(Path::new("/proc/self")) == Some(*user))?;
         let line = words("cmdline")?;
@@ -60,7 +60,7 @@ impl Invocation {
             source: format!("process {}", process.file_name()?.display()),
             arguments,
             environment: words("environ")?.iter().filter_map(pair).collect(),
-            folder: link("cwd")?,
+            directory: link("cwd")?,
         })
     }
 }

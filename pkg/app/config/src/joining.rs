@@ -84,7 +84,7 @@ pub struct MemberOptions {
     /// File that contains that token
     #[arg(long = "agent-token-file", value_name = "FILE", value_parser = parse_token_file, conflicts_with = "agent_token")]
     agent_token_of_file: Option<String>,
-    /// Serve the API from a copy of the store, without a vote: the majority does not depend on this server. Upgrade all
+    /// Serve the API from a copy of the store, without a vote: the quorum does not depend on this server. Upgrade all
     /// servers first
     #[arg(long, requires = "server")]
     pub non_voting: bool,
@@ -167,7 +167,7 @@ pub enum TokenCommand {
     Rotate {
         #[command(flatten)]
         admin: AdminOptions,
-        /// Folder for all state
+        /// Directory for all state
         #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
         data_dir: PathBuf,
     },

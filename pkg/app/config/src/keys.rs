@@ -14,9 +14,9 @@ pub struct CertificateArguments {
 pub enum CertificateCommand {
     /// Show when the certificates of all servers expire; fails if one has less than 30 days left
     Check(AdminOptions),
-    /// Give all servers and agents new certificates from the same authorities
+    /// Give all servers and agents new certificates from the same CAs
     Rotate(AdminOptions),
-    /// Replace all authorities and certificates. Afterwards, old kubeconfigs and join tokens no longer work
+    /// Replace all CAs and certificates. Afterwards, old kubeconfigs and join tokens no longer work
     RotateCa {
         #[command(flatten)]
         admin: AdminOptions,

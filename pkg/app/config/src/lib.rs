@@ -113,8 +113,8 @@ pub enum Command {
     /// Stop the pods of this node whose permits end; the node starts it
     #[command(hide = true)]
     Guard {
-        /// The guard's folder
-        folder: PathBuf,
+        /// The guard's directory
+        directory: PathBuf,
     },
     /// Print the manual page docs/flags.md
     #[command(hide = true)]
@@ -167,7 +167,7 @@ pub struct ServerOptions {
     /// Do not run a node in this process
     #[arg(long, help_heading = "Parts")]
     pub disable_agent: bool,
-    /// Run only the store, to give other servers a majority: no node, no scheduler, no controllers, and the API only on
+    /// Run only the store, to give other servers a quorum: no node, no scheduler, no controllers, and the API only on
     /// 127.0.0.1
     #[arg(long, requires = "server", conflicts_with = "non_voting", help_heading = "Parts")]
     pub disable_apiserver: bool,
@@ -240,7 +240,7 @@ pub struct CommonOptions {
     /// Configuration file; every flag is also a key in it [default: /etc/coracle/config.yaml if it exists]
     #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
     pub config: Option<PathBuf>,
-    /// Folder for all state
+    /// Directory for all state
     #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
     pub data_dir: PathBuf,
     /// Log level (info, debug) or filter, such as info,kubelet=debug
@@ -332,7 +332,7 @@ pub struct CheckOptions {
     /// exists]
     #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
     pub config: Option<PathBuf>,
-    /// Folder for all state
+    /// Directory for all state
     #[arg(long, short = 'd', value_name = "DIR", default_value = "/var/lib/coracle")]
     pub data_dir: PathBuf,
 }

@@ -47,7 +47,7 @@ impl TolerationOptions {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Lost nodes")]
 pub struct PermitOptions {
-    /// Time without a majority of the servers after which this node stops its pods with permits; 15s to 10m. They move
+    /// Time without a quorum of the servers after which this node stops its pods with permits; 15s to 10m. They move
     /// 15s later
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_permit_duration)]
     pub permit_duration: Duration,

@@ -22,7 +22,7 @@ disable-agent: true
 
 Files in `/etc/coracle/config.yaml.d/` apply afterwards, in order of their names. They replace keys of the same name; a key
 with a plus, such as `tls-san+`, appends to a list. Servers and agents can share a file: each reads the keys that it has a
-flag for. The other commands read the keys that name folders, files and sockets, and `node-name`.
+flag for. The other commands read the keys that name directories, files and sockets, and `node-name`.
 
 `yes`, `no`, `on` and `off` are booleans, too. [Settings of k3s](from-k3s.md), such as `kubelet-arg`, work as keys and as flags.
 The command line takes precedence over the configuration file, and the file over environment variables.

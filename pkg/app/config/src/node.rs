@@ -52,7 +52,7 @@ pub struct NodeOptions {
     /// Port of the kubelet API
     #[arg(long, value_name = "PORT", default_value_t = 10250)]
     pub kubelet_port: u16,
-    /// Folder with manifests of static pods
+    /// Directory with manifests of static pods
     #[arg(long, value_name = "DIR")]
     pub pod_manifest_path: Option<PathBuf>,
     /// Pod network between nodes: vxlan, host-gw (all nodes on one link), or none to install another CNI plugin
@@ -68,7 +68,7 @@ pub struct NodeOptions {
     /// Part of --shutdown-grace-period that is reserved for critical pods
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     pub shutdown_grace_period_critical_pods: Duration,
-    /// Folder for sockets and other files that do not outlive a reboot
+    /// Directory for sockets and other files that do not outlive a reboot
     #[arg(long, value_name = "DIR", default_value = "/run/coracle")]
     pub run_dir: PathBuf,
     #[command(flatten)]

@@ -79,7 +79,7 @@ impl BucketOptions {
             endpoint: self.etcd_s3_endpoint.clone(),
             bucket: needed(&self.etcd_s3_bucket, "bucket")?,
             lookup: self.etcd_s3_bucket_lookup_type,
-            folder: self.etcd_s3_folder.clone().unwrap_or_default(),
+            directory: self.etcd_s3_folder.clone().unwrap_or_default(),
             region: self.etcd_s3_region.clone(),
             access_key: needed(&self.etcd_s3_access_key, "access-key")?,
             secret_key: needed(&self.etcd_s3_secret_key, "secret-key")?,

@@ -42,7 +42,7 @@ pub struct ResourceOptions {
     /// Existing cgroup of the system's other services
     #[arg(long, value_name = "PATH", value_parser = parse_cgroup)]
     system_reserved_cgroup: Option<String>,
-    /// Processors that no container gets for itself, such as 0-1; they replace the cpu of both reservations
+    /// CPUs that no container gets for itself, such as 0-1; they replace the cpu of both reservations
     #[arg(long, value_name = "LIST")]
     reserved_cpus: Option<CpuSet>,
     /// Eviction thresholds. Below a threshold, the node removes unused images and then evicts pods. Signals:
@@ -102,7 +102,7 @@ pub struct ContainerOptions {
     /// Maximum number of processes and threads in a pod; -1 for no limit
     #[arg(long, value_name = "COUNT", default_value_t = -1, allow_negative_numbers = true)]
     pod_max_pids: i64,
-    /// With static, containers of Guaranteed pods get the whole processors that they request for themselves
+    /// With static, containers of Guaranteed pods get the whole CPUs that they request for themselves
     #[arg(long, value_name = "POLICY", default_value = "none", value_parser = ["none", "static"])]
     cpu_manager_policy: String,
     /// With LimitedSwap, Burstable containers may use swap in proportion to their memory request; needs cgroup v2

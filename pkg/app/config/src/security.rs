@@ -78,7 +78,7 @@ pub struct EncryptionOptions {
     #[arg(long)]
     pub secrets_encryption: bool,
     /// File with the keys that encrypt Secrets, the same on every server: one `openssl rand -base64 32` on each line, the
-    /// newest last. Snapshots then do not have the keys [default: a generated key in the data folder]
+    /// newest last. Snapshots then do not have the keys [default: a generated key in the data directory]
     #[arg(long, value_name = "FILE")]
     pub secrets_encryption_key_file: Option<PathBuf>,
 }

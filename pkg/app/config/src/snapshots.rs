@@ -25,7 +25,7 @@ pub struct SnapshotOptions {
     /// Name prefix of scheduled snapshots
     #[arg(long, value_name = "NAME", default_value = "snapshot", value_parser = parse_name)]
     pub snapshot_name: String,
-    /// Folder for snapshots [default: snapshots in --data-dir]
+    /// Directory for snapshots [default: snapshots in --data-dir]
     #[arg(long, value_name = "DIR")]
     pub snapshot_dir: Option<PathBuf>,
 }
@@ -50,18 +50,18 @@ pub struct ResetOptions {
 #[derive(Clone, Debug, Args)]
 pub struct SnapshotArguments {
     #[command(flatten)]
-    pub folder: SnapshotFolderOptions,
+    pub directory: SnapshotDirectoryOptions,
     #[command(subcommand)]
     pub command: SnapshotCommand,
 }
 
 /// Where a server keeps its snapshots.
 #[derive(Clone, Debug, Args)]
-pub struct SnapshotFolderOptions {
-    /// Configuration file of the server, used to find its folders [default: /etc/coracle/config.yaml if it exists]
+pub struct SnapshotDirectoryOptions {
+    /// Configuration file of the server, used to find its directories [default: /etc/coracle/config.yaml if it exists]
     #[arg(long, short = 'c', global = true, value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
     pub config: Option<PathBuf>,
-    /// Folder for all state
+    /// Directory for all state
     #[arg(
         long,
         short = 'd',
@@ -71,7 +71,7 @@ pub struct SnapshotFolderOptions {
         default_value = "/var/lib/coracle"
     )]
     pub data_dir: PathBuf,
-    /// Folder for snapshots, if no server is running [default: snapshots in --data-dir]
+    /// Directory for snapshots, if no server is running [default: snapshots in --data-dir]
     #[arg(long, alias = "dir", global = true, value_name = "DIR")]
     pub snapshot_dir: Option<PathBuf>,
     /// Node name, if no server is running [default: the host name]
@@ -138,7 +138,7 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         source: SourceOptions,
     },
-    /// Try a restore from the bucket in a scratch folder, and check the result; changes neither cluster nor bucket
+    /// Try a restore from the bucket in a scratch directory, and check the result; changes neither cluster nor bucket
     #[command(mut_arg("file", |file| file.required_unless_present(clap::builder::Resettable::Reset)))]
     Drill(DrillOptions),
     /// List the lines of backups in the bucket; each restore or reset begins one
@@ -170,7 +170,7 @@ pub struct DrillOptions {
     /// Output format
     #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
     pub output: Output,
-    /// Leave the restored data in this new folder, for `coracle server --data-dir`
+    /// Leave the restored data in this new directory, for `coracle server --data-dir`
     #[arg(long, value_name = "DIR")]
     pub keep: Option<PathBuf>,
     /// The servers' file with keys for Secrets, if they have one
@@ -192,6 +192,6 @@ fn parse_schedule(text: &str) -> Result<Schedule, CronError> {
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
-    backup::folder::check_name(text).map_err(|error| error.to_string())?;
+    backup::directory::check_name(text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }

@@ -72,13 +72,13 @@ pub enum StoreCommand {
     },
     /// Check the store and snapshots of a stopped server against their checksums; read-only
     Verify {
-        /// Configuration file of the server, used to find its folders [default: /etc/coracle/config.yaml if it exists]
+        /// Configuration file of the server, used to find its directories [default: /etc/coracle/config.yaml if it exists]
         #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
         config: Option<PathBuf>,
-        /// Folder for all state
+        /// Directory for all state
         #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
         data_dir: PathBuf,
-        /// Folder for snapshots [default: snapshots in --data-dir]
+        /// Directory for snapshots [default: snapshots in --data-dir]
         #[arg(long, value_name = "DIR")]
         snapshot_dir: Option<PathBuf>,
         /// Output format

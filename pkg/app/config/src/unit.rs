@@ -12,7 +12,7 @@ use crate::invocation::{Invocation, arguments_in};
 
 const NAMES: [&str; 2] = ["coracle", "coracle-agent"];
 /// The first one that has a file counts. `install.sh` writes to the first, and the Debian package to the last.
-const FOLDERS: [&str; 3] = ["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
+const DIRECTORIES: [&str; 3] = ["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
 const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 pub const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
@@ -34,14 +34,14 @@ pub fn invocations(read: ReadFiles<'_>, running: fn() -> Vec<Invocation>) -> any
         source: "coracle server".to_owned(),
         arguments: vec!["server".to_owned()],
         environment: BTreeMap::new(),
-        folder: "/".into(),
+        directory: "/".into(),
     };
     Ok(candidates.into_iter().find(|found| !found.is_empty()).unwrap_or_else(|| vec![plain]))
 }
 
 /// The services of a machine.
 fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(Origin, Invocation)>> {
-    let within = |name: &str, end: &str| FOLDERS.map(|folder| PathBuf::from(format!("{folder}/{name}.service{end}")));
+    let within = |name: &str, end: &str| DIRECTORIES.map(|directory| PathBuf::from(format!("{directory}/{name}.service{end}")));
     let link = |name: &str| PathBuf::from(format!("{ENABLED}/{name}.service"));
     let paths = NAMES.iter().flat_map(|name| [&within(name, "")[..], &within(name, ".d"), &[link(name)]].concat());
     let files = read(&paths.chain([HOST_NAME.into()]).collect::<Vec<_>>())?;
@@ -52,14 +52,14 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(Origin, Invocation)>> {
     for name in NAMES {
         let Some((path, main)) = within(name, "").iter().find_map(|path| files.get_key_value(path)) else { continue };
         let mut drop_ins = BTreeMap::new();
-        for folder in within(name, ".d").iter().rev() {
+        for directory in within(name, ".d").iter().rev() {
             let is_drop_in =
-                |path: &Path| path.parent() == Some(folder) && path.extension().is_some_and(|end| end == "conf");
+                |path: &Path| path.parent() == Some(directory) && path.extension().is_some_and(|end| end == "conf");
             drop_ins
                 .extend(files.iter().filter(|(path, _)| is_drop_in(path)).map(|(path, text)| (path.file_name(), text)));
         }
         let service = Service { name, host, texts: [main].into_iter().chain(drop_ins.into_values()).collect() };
-        let is_chosen = !path.starts_with(FOLDERS[2]) || files.contains_key(&link(name));
+        let is_chosen = !path.starts_with(DIRECTORIES[2]) || files.contains_key(&link(name));
         let invocation = service.invocation(read).with_context(|| path.display().to_string())?;
         found.push((if is_chosen { Origin::Chosen } else { Origin::Package }, invocation));
     }
@@ -148,7 +148,7 @@ impl Service<'_> {
             source: format!("{}.service", self.name),
             arguments: arguments_in(&line).context("ExecStart runs neither `coracle server` nor `coracle agent`")?,
             environment,
-            folder: self.values("WorkingDirectory")?.last().map_or("/", |folder| folder.trim_start_matches('-')).into(),
+            directory: self.values("WorkingDirectory")?.last().map_or("/", |directory| directory.trim_start_matches('-')).into(),
         })
     }
 }

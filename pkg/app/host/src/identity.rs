@@ -108,8 +108,8 @@ pub fn lease_identity() -> String {
     format!("{host}_{}", uuid::Uuid::new_v4())
 }
 
-/// The identity of the server with this data folder, kept in `file`. After a crash its scheduler and controllers resume
-/// at once, instead of waiting until their own Leases expire. The store's lock prevents a second process on the folder.
+/// The identity of the server with this data directory, kept in `file`. After a crash its scheduler and controllers resume
+/// at once, instead of waiting until their own Leases expire. The store's lock prevents a second process on the directory.
 pub fn saved_lease_identity(file: &Path) -> anyhow::Result<String> {
     if let Ok(text) = std::fs::read_to_string(file)
         && !text.trim().is_empty()

@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn systemd_is_notified_by_either_kind_of_socket() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("notify");
         let name = format!("coracle-test-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(name.as_bytes()).expect("a name");

@@ -1,4 +1,4 @@
-//! The manifests folder of this server, and the RuntimeClasses for the runtimes of the nodes.
+//! The manifests directory of this server, and the RuntimeClasses for the runtimes of the nodes.
 
 use std::convert::Infallible;
 
@@ -12,7 +12,7 @@ use crate::elected_loops::is_disabled;
 
 pub fn start(context: &ServerContext, admin: &Client, shutdown: &Shutdown) {
     let config = ::addons::manifests::Config {
-        folder: context.options.common.data_dir.join("server/manifests"),
+        directory: context.options.common.data_dir.join("server/manifests"),
         client: admin.clone(),
         recorder: Recorder::new(admin.clone(), "coracle-manifests", &context.node_name, shutdown),
     };

@@ -37,7 +37,7 @@ pub struct JoinApi {
     keys: KeysApi,
     members: Members,
     registry: Arc<Registry>,
-    /// Except for the time and the authorities.
+    /// Except for the time and the CAs.
     cluster: ClusterInfo,
     virtual_addresses: SharedSettings,
     failover: availability::Settings,

@@ -288,8 +288,8 @@ mod tests {
 
     #[test]
     fn invalid_configurations_are_explained() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("a.yaml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("a.yaml");
         std::fs::write(&file, "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\njwt: [{}]")
             .expect("written");
         let file = format!("--authentication-config={}", file.display());

@@ -34,7 +34,7 @@ pub struct ServerContext {
 }
 
 impl ServerContext {
-    /// Creates the server's folder with its keys and certificates. Call this when all flags are checked.
+    /// Creates the server's directory with its keys and certificates. Call this when all flags are checked.
     pub fn prepare(options: ServerOptions, authentication: Authentication, node: &LocalNode) -> anyhow::Result<Self> {
         let data_dir = &options.common.data_dir;
         std::fs::create_dir_all(data_dir.join("server"))
@@ -87,11 +87,11 @@ impl ServerContext {
         self.options.api.advertise_address.unwrap_or(self.node_ip)
     }
 
-    /// Informers for a component that has to work after a start without a majority. The store cannot help then: it does
+    /// Informers for a component that has to work after a start without a quorum. The store cannot help then: it does
     /// not know which entries after its last checkpoint are committed.
     pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
-        let folder = self.options.common.data_dir.join("server/last-known").join(component);
-        Informers::new(client, shutdown.clone()).saved_in(folder).encrypted_with(self.pki.secret_keys())
+        let directory = self.options.common.data_dir.join("server/last-known").join(component);
+        Informers::new(client, shutdown.clone()).saved_in(directory).encrypted_with(self.pki.secret_keys())
     }
 
     /// Signs tokens of ServiceAccounts.

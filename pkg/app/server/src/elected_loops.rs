@@ -74,7 +74,7 @@ pub fn start(
     Ok(())
 }
 
-/// Runs the controllers with the current authorities, and starts them again when those change. No node may get a
+/// Runs the controllers with the current CAs, and starts them again when those change. No node may get a
 /// certificate for `reserved`.
 async fn run_controllers(
     controllers: loops::Controllers,
@@ -120,7 +120,7 @@ fn load_balancer(options: &ServerOptions) -> Option<LoadBalancerSettings> {
     })
 }
 
-/// Volumes are folders in this server's data folder, and under the same path on every node.
+/// Volumes are directories in this server's data directory, and under the same path on every node.
 fn local_storage(options: &ServerOptions) -> anyhow::Result<controller::LocalStorage> {
     if is_disabled(options, "local-storage") {
         return Ok(controller::LocalStorage::Disabled);

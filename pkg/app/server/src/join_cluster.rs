@@ -8,18 +8,18 @@ use config::ServerOptions;
 use host::requirements;
 use join::ClusterClient;
 use join::protocol::{ClusterInfoResponse, KeysRequest};
-use membership::{Admitted, JoiningServer, ServerFolder, reset};
+use membership::{Admitted, JoiningServer, ServerDirectory, reset};
 
 use crate::virtual_addresses;
 
 /// Gets the keys of the cluster to join. Returns `None` if this server joins none, or has joined already.
 pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option<JoiningServer>> {
     let data_dir = &options.common.data_dir;
-    let folder = ServerFolder::of(data_dir);
+    let directory = ServerDirectory::of(data_dir);
     if !options.reset.resync {
-        folder.complete_join_of_voter().await?;
+        directory.complete_join_of_voter().await?;
     }
-    if let Some(url) = options.member.server.as_deref().filter(|_| folder.has_joined())
+    if let Some(url) = options.member.server.as_deref().filter(|_| directory.has_joined())
         && let Some(token) = options.member.token.read()?
     {
         let lineage = async {
@@ -31,8 +31,8 @@ pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option
         let known = ClusterClient::known(url, None, pki::Pki::server_authorities_in(&data_dir.join("server/tls"))?)?;
         reset::check_lineage(data_dir, options.reset.resync, lineage, known.has_replaced_authorities()).await?;
     }
-    let Some(url) = options.member.server.as_deref().filter(|_| !folder.has_joined()) else {
-        if folder.is_joining() {
+    let Some(url) = options.member.server.as_deref().filter(|_| !directory.has_joined()) else {
+        if directory.is_joining() {
             bail!(
                 "this server has not finished joining a cluster: give --server and --token to continue, or remove {}",
                 data_dir.join("server").display()
@@ -43,14 +43,14 @@ pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option
     let token = options.member.token.read()?.ok_or_else(|| {
         anyhow!(
             "the server token is needed to join: give --token, --token-file or CORACLE_TOKEN; it is in server/token in the \
-             data folder of a server"
+             data directory of a server"
         )
     })?;
     if options.reset.resync {
-        folder.discard_interrupted_join()?;
+        directory.discard_interrupted_join()?;
     }
     requirements::check_space_to_join(data_dir)?;
-    Ok(Some(JoiningServer::begin(folder, &token, request_keys(options, url, &token, name)).await?))
+    Ok(Some(JoiningServer::begin(directory, &token, request_keys(options, url, &token, name)).await?))
 }
 
 async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &str) -> Result<Admitted, join::Error> {

@@ -36,7 +36,7 @@ pub fn check_secrets(context: &ServerContext, storage: &Storage) -> anyhow::Resu
     Ok(())
 }
 
-/// Writes the files that have a certificate or the hash of an authority.
+/// Writes the files that have a certificate or the hash of a CA.
 fn write_files(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     kubeconfig::write(options, pki)?;
     pki::join_token(&options.common.data_dir.join(TOKEN_FILE), "server", &pki.server_ca().cert_pem(), None)?;

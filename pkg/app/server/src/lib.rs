@@ -54,8 +54,8 @@ use crate::security::Security;
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 
-/// How long the node waits for a majority at the start. It is enough to learn that this server was removed.
-const MAJORITY_PATIENCE: Duration = Duration::from_secs(1);
+/// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
+const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 
 pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let started = Instant::now();
@@ -95,7 +95,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     monitoring::serve(&context, &server, &stages.api).await;
     // The kubeconfig must exist when the server reports that it is ready.
     kubeconfig::write(&context.options, &context.pki)?;
-    server.follow_majority();
+    server.follow_quorum();
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
     let admin = clients::admin(&server);
     let addresses = VirtualAddresses::default();
@@ -191,7 +191,7 @@ impl Running<'_> {
             Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
         let is_ready = tokio::select! {
             outcome = &mut ready => outcome.map(|()| true)?,
-            () = tokio::time::sleep(MAJORITY_PATIENCE), if !self.storage.is_alone() => false,
+            () = tokio::time::sleep(QUORUM_PATIENCE), if !self.storage.is_alone() => false,
         };
         self.start_data_plane(node)?;
         if !is_ready {
@@ -205,7 +205,7 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// Starts what applications need. Without a majority, it works from the last known state.
+    /// Starts what applications need. Without a quorum, it works from the last known state.
     fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
         let shutdown = &self.stages.loops;
         keys::keep_renewed(self.context, shutdown);

@@ -68,7 +68,7 @@ pub fn start_services(options: &ServerOptions, storage: &Storage, admin: &Client
     }
 }
 
-/// The ends of this server's certificates and of the authorities.
+/// The ends of this server's certificates and of the CAs.
 #[derive(Clone)]
 struct Expiry {
     own: ServerCertificates,

@@ -1,4 +1,4 @@
-//! The part of a server's start that needs a majority.
+//! The part of a server's start that needs a quorum.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use storage::Storage;
 use crate::context::ServerContext;
 use crate::{clients, join_tokens, keys};
 
-/// The pause after a write that failed because the majority was lost again.
+/// The pause after a write that failed because the quorum was lost again.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Returns when the API server is ready, however long the other servers take. The process has run since `started`.

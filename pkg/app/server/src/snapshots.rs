@@ -9,7 +9,7 @@ use admin_api::snapshots::{
 use apimachinery::{ApiError, ApiResult};
 use apiserver::snapshots::{Saving as Progress, Snapshots};
 use async_trait::async_trait;
-use backup::folder;
+use backup::directory;
 use backup::{Saving, SnapshotKeeper, keeper};
 use futures::{StreamExt as _, stream};
 use offsite::Offsite;
@@ -28,7 +28,7 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
         storage,
         pki: context.pki.clone(),
         token: options.common.data_dir.join("server/token"),
-        folder: keeper::snapshot_folder(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
+        directory: keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
         node: context.node_name.clone(),
         settings: options.shared_settings(),
         uploads: options.offsite.bucket.etcd_s3,
@@ -54,7 +54,7 @@ impl Snapshots for SnapshotApi {
         Ok(SnapshotList {
             node: self.0.node().to_owned(),
             cluster: self.0.storage().cluster_id(),
-            directory: self.0.folder().to_owned(),
+            directory: self.0.directory().to_owned(),
             snapshots: listed.iter().map(|snapshot| json!(snapshot)).collect(),
         })
     }
@@ -64,7 +64,7 @@ impl Snapshots for SnapshotApi {
     }
 
     async fn save(&self, request: SaveRequest) -> ApiResult<Progress> {
-        folder::check_name(&request.name).map_err(api_error)?;
+        directory::check_name(&request.name).map_err(api_error)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
         let Self(keeper, offsite) = self.clone();
         let saving = Arc::<Saving>::default();
@@ -83,7 +83,7 @@ impl Snapshots for SnapshotApi {
             };
             Ok(SavedSnapshot {
                 node: keeper.node().to_owned(),
-                directory: keeper.folder().to_owned(),
+                directory: keeper.directory().to_owned(),
                 snapshots: vec![json!(saved)],
                 uploaded,
                 warning,
@@ -93,7 +93,7 @@ impl Snapshots for SnapshotApi {
     }
 
     async fn prune(&self, request: PruneRequest) -> ApiResult<DeletedSnapshots> {
-        folder::check_name(&request.name).map_err(api_error)?;
+        directory::check_name(&request.name).map_err(api_error)?;
         let deleted = self.0.prune(&request.name, request.retention).await.map_err(api_error)?;
         Ok(DeletedSnapshots { deleted })
     }

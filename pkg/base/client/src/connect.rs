@@ -221,9 +221,9 @@ mod tests {
 
     #[test]
     fn the_authority_of_the_current_context_may_be_a_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("ca.crt"), "its certificate").expect("written");
-        let kubeconfig = folder.path().join("config");
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join("ca.crt"), "its certificate").expect("written");
+        let kubeconfig = directory.path().join("config");
         let text = |current: &str| {
             format!(
                 "current-context: {current}\nclusters:\n\

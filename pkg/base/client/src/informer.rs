@@ -48,7 +48,7 @@ pub struct Informers {
     client: Client,
     shutdown: Shutdown,
     running: Arc<Mutex<HashMap<Id, Weak<Shared>>>>,
-    folder: Option<Arc<Path>>,
+    directory: Option<Arc<Path>>,
     /// For the copies of Secrets.
     keys: pki::SecretKeys,
 }
@@ -56,14 +56,14 @@ pub struct Informers {
 impl Informers {
     /// Informers that read through `client` until `shutdown`.
     pub fn new(client: Client, shutdown: Shutdown) -> Self {
-        Self { client, shutdown, running: Arc::default(), folder: None, keys: pki::SecretKeys::default() }
+        Self { client, shutdown, running: Arc::default(), directory: None, keys: pki::SecretKeys::default() }
     }
 
-    /// Keeps a copy of the objects in `folder`. If no server answers within a second, an informer starts with its copy
+    /// Keeps a copy of the objects in `directory`. If no server answers within a second, an informer starts with its copy
     /// and counts as synced. The copy can be of any age: serve traffic from it, but do nothing irreversible.
     #[must_use]
-    pub fn saved_in(self, folder: impl Into<PathBuf>) -> Self {
-        Self { folder: Some(folder.into().into()), ..self }
+    pub fn saved_in(self, directory: impl Into<PathBuf>) -> Self {
+        Self { directory: Some(directory.into().into()), ..self }
     }
 
     /// Encrypts the copies of Secrets while `keys` has an active one.
@@ -95,7 +95,7 @@ impl Informers {
         let client = self.client.clone();
         let source = id.1.clone();
         let keys = || if source.path.ends_with("/secrets") { self.keys.clone() } else { pki::SecretKeys::default() };
-        let copy = self.folder.as_ref().map(|folder| SavedCopy::new(folder, &source, keys()));
+        let copy = self.directory.as_ref().map(|directory| SavedCopy::new(directory, &source, keys()));
         let mut receiver = feeder(core.clone());
         if let Some(copy) = &copy {
             receiver = copy.record(receiver);

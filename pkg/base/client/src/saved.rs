@@ -58,10 +58,10 @@ pub(crate) struct SavedCopy {
 }
 
 impl SavedCopy {
-    pub fn new(folder: &Path, source: &Source, keys: SecretKeys) -> Arc<Self> {
+    pub fn new(directory: &Path, source: &Source, keys: SecretKeys) -> Arc<Self> {
         let resource = source.path.rsplit('/').next().unwrap_or_default();
         let hash = pki::fingerprint(format!("{} {}", source.uri(&[]), source.accept).as_bytes());
-        let path = folder.join(format!("{resource}-{hash:.16}"));
+        let path = directory.join(format!("{resource}-{hash:.16}"));
         let journal = Mutex::new(Journal::new(path.clone()));
         Arc::new(Self {
             path,

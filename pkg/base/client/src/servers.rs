@@ -185,7 +185,7 @@ impl Servers {
         state.guard.clone()
     }
 
-    /// Evaluates a response. A server without a majority refuses all requests; after several refusals the client tries
+    /// Evaluates a response. A server without a quorum refuses all requests; after several refusals the client tries
     /// another.
     pub(crate) fn answered(&self, status: http::StatusCode) {
         if status == http::StatusCode::UNAUTHORIZED {

@@ -1,4 +1,4 @@
-//! Notifications from the kernel about changes in folders and files.
+//! Notifications from the kernel about changes in directories and files.
 
 mod paths;
 mod queue;
@@ -10,13 +10,13 @@ pub use paths::PathWatcher;
 use queue::InotifyQueue;
 pub use rustix::fs::inotify::WatchFlags;
 
-/// Reports chosen events in one folder. For files that users provide, [`PathWatcher`] also follows symbolic links.
-pub struct FolderWatcher(InotifyQueue);
+/// Reports chosen events in one directory. For files that users provide, [`PathWatcher`] also follows symbolic links.
+pub struct DirectoryWatcher(InotifyQueue);
 
-impl FolderWatcher {
-    pub fn new(folder: &Path, events: WatchFlags) -> io::Result<Self> {
+impl DirectoryWatcher {
+    pub fn new(directory: &Path, events: WatchFlags) -> io::Result<Self> {
         let queue = InotifyQueue::new()?;
-        queue.watch(folder, events)?;
+        queue.watch(directory, events)?;
         Ok(Self(queue))
     }
 

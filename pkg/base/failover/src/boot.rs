@@ -34,15 +34,15 @@ mod tests {
         };
         let claim = |name| json!({"persistentVolumeClaim": {"claimName": name}});
         let nfs = json!({"nfs": {"server": "nas"}});
-        let folder = json!({"hostPath": {"path": "/a"}});
+        let directory = json!({"hostPath": {"path": "/a"}});
         let plain = json!({"ownerReferences": [{"kind": "ReplicaSet"}]});
-        assert!(!waits(&plain, json!([folder, {"emptyDir": {}}])));
+        assert!(!waits(&plain, json!([directory, {"emptyDir": {}}])));
         assert!(waits(&plain, json!([nfs])));
         assert!(waits(&plain, json!([claim("unknown")])));
         assert!(!waits(&plain, json!([nfs, claim("local")])));
         let stateful = json!({"ownerReferences": [{"kind": "StatefulSet"}]});
         for alone in [stateful, json!({"annotations": {crate::choice::ANNOTATION: "permit"}})] {
-            assert!(waits(&alone, json!([])) && waits(&alone, json!([folder])), "{alone}");
+            assert!(waits(&alone, json!([])) && waits(&alone, json!([directory])), "{alone}");
             assert!(!waits(&alone, json!([claim("local")])), "{alone}");
         }
     }

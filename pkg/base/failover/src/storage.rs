@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec, Volume};
 pub enum Reach {
     /// The data comes from the API or an image, or ends with the pod.
     Pod,
-    /// A folder of whichever machine runs the pod.
+    /// A directory of whichever machine runs the pod.
     HostPath,
-    /// A folder or disk of one machine, which ties the pod to it.
+    /// A directory or disk of one machine, which ties the pod to it.
     Local,
     /// Other machines may reach it: NFS, iSCSI, CSI, and every other kind.
     Shared,

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_the_other_servers_decides() {
+    fn a_quorum_of_the_other_servers_decides() {
         let three = [server("s1", "a,b,s3"), server("s2", "ab,b,s3"), server("s3", "s1,s2")];
         for (node, wanted) in [
             ("a", Verdict::NotSilent),

@@ -88,7 +88,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates a self-signed authority.
+    /// Creates a self-signed CA.
     pub fn generate(common_name: &str) -> Result<Self, Error> {
         Self::with_key(common_name, KeyPair::generate()?)
     }
@@ -100,7 +100,7 @@ impl Authority {
         Ok(Self { cert, subject, key })
     }
 
-    /// Loads an authority from its certificate (the first in the PEM text) and key. Returns `None` if they do not
+    /// Loads a CA from its certificate (the first in the PEM text) and key. Returns `None` if they do not
     /// match.
     pub fn from_pem(cert_pem: &[u8], key: KeyPair) -> Result<Option<Self>, Error> {
         let cert = CertificateDer::from_pem_slice(cert_pem)
@@ -153,7 +153,7 @@ impl Authority {
         Ok(Leaf { cert, key })
     }
 
-    /// Certifies the authority that replaces this one. With that certificate in its chain, a server of the new authority
+    /// Certifies the CA that replaces this one. With that certificate in its chain, a server of the new CA
     /// is trusted by programs that read the old one at their start.
     pub(crate) fn cross_sign(&self, successor: &Self) -> Result<CertificateDer<'static>, Error> {
         let profile = Profile {
@@ -183,7 +183,7 @@ impl Authority {
         self.sign(Usage::Both, Name::default(), names, key, Times { begin, end: begin + lifetime })
     }
 
-    /// Signs a public key. The certificate never outlives the authority.
+    /// Signs a public key. The certificate never outlives the CA.
     pub(crate) fn sign(
         &self,
         side: Usage,

@@ -24,7 +24,7 @@ const MIN_LIFETIME: Duration = Duration::from_secs(600);
 /// Shorter lifetimes are not reduced by the time that a certificate is backdated.
 const SHORT: Duration = Duration::from_secs(8 * 60 * 60);
 
-/// The built-in signers that use the cluster's own authorities.
+/// The built-in signers that use the cluster's own CAs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignerName {
     KubeApiserverClient,

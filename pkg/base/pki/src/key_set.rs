@@ -5,9 +5,9 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `CA.crt`, `CA.key` | The authority that signs, for each [`Ca`] |
-//! | `next-CA.crt`, `next-CA.key`, `previous-CA.crt` | Authorities that are only trusted |
-//! | `CA-chain.crt` | The authority as its predecessor has signed it, and so on |
+//! | `CA.crt`, `CA.key` | The CA that signs, for each [`Ca`] |
+//! | `next-CA.crt`, `next-CA.key`, `previous-CA.crt` | CAs that are only trusted |
+//! | `CA-chain.crt` | The CA as its predecessor has signed it, and so on |
 //! | `service.key`, `next-service.key`, `previous-service.key` | The same for ServiceAccount tokens |
 //! | `secrets.keys`, `next-secrets.key` | Lines of `ID KEY`, or `ID` for a key in the administrator's file. The first encrypts |
 //! | `generation` | Counts the steps |
@@ -28,7 +28,7 @@ use crate::secrets::SecretKey;
 use crate::secrets::SecretKeys;
 use crate::tls::certs_from_pem;
 
-/// The authorities of a cluster.
+/// The CAs of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ca {
     /// Signs serving certificates of API servers and kubelets.
@@ -57,7 +57,7 @@ const NEXT_SECRETS: &str = "next-secrets.key";
 const GENERATION: &str = "generation";
 const LEAF_EPOCH: &str = "leaf-epoch";
 const ADMIN_EPOCH: &str = "admin-epoch";
-/// Programs keep their trust over this many replacements of an authority.
+/// Programs keep their trust over this many replacements of a CA.
 const CHAIN_MAX: usize = 3;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,7 +136,7 @@ impl KeySet {
         self.authority_in(ca.name())
     }
 
-    /// The authority that signs, and those that are trusted beside it.
+    /// The CA that signs, and those that are trusted beside it.
     pub(crate) fn trusted(&self, ca: Ca) -> Vec<CertificateDer<'static>> {
         let of = |stage: &str| self.certs(&format!("{stage}{}.crt", ca.name()));
         of("").into_iter().take(1).chain(of("next-")).chain(of("previous-")).collect()

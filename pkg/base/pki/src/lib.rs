@@ -1,8 +1,8 @@
-//! Keys and certificates of a cluster: authorities, certificates, rustls configurations whose certificates can be
+//! Keys and certificates of a cluster: CAs, certificates, rustls configurations whose certificates can be
 //! replaced while they are in use, kubeconfig files and join tokens.
 //!
 //! It must not know Kubernetes objects or HTTP. Start reading at [`Pki`], the set of files in one directory.
-//! [`Authority`] issues certificates, [`tls`] uses them, [`renewal`] replaces them before they expire, and
+//! [`CA`] issues certificates, [`tls`] uses them, [`renewal`] replaces them before they expire, and
 //! [`KeySet`] has the steps that replace the keys which all servers share.
 //!
 //! Certificates are built by `x509-cert` and signed by `ring`. The better known `rcgen` keeps only the last `O=` of a
@@ -13,7 +13,7 @@ mod authority;
 mod csr;
 mod error;
 mod file;
-mod folder;
+mod directory;
 pub mod inspect;
 mod key;
 mod key_set;

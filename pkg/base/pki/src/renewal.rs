@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::authority::{Leaf, Sans};
 use crate::error::Error;
-use crate::folder::Wanted;
+use crate::directory::Wanted;
 use crate::key_set::Ca;
 use crate::store::{Options, Pki};
 use crate::tls::Identity;

@@ -1,4 +1,4 @@
-//! Trusted authorities that can be replaced while connections are verified against them.
+//! Trusted CAs that can be replaced while connections are verified against them.
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,11 +17,11 @@ use crate::file::certificates_pem;
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
 
-/// A set of authorities. Clones share it.
+/// A set of CAs. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Roots(watch::Sender<Arc<Trusted>>);
 
-/// The authorities at one moment.
+/// The CAs at one moment.
 #[derive(Debug)]
 pub struct Trusted {
     certs: Vec<CertificateDer<'static>>,
@@ -132,7 +132,7 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-/// The servers that a TLS client trusts. Without authorities, it only checks that the server has the key of its certificate.
+/// The servers that a TLS client trusts. Without CAs, it only checks that the server has the key of its certificate.
 #[derive(Debug)]
 pub(crate) struct Servers(pub Option<Roots>);
 

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, ServerConfig};
 use crate::authority::{Authority, Leaf, Sans};
 use crate::error::Error;
 use crate::file::{private_dir, read_private, remove};
-use crate::folder::{self, Wanted};
+use crate::directory::{self, Wanted};
 use crate::key::{KeyPair, ServiceKeys};
 use crate::key_set::{Ca, KeySet};
 use crate::roots::Roots;
@@ -78,7 +78,7 @@ impl Loaded {
             ["crt", "key"].into_iter().try_for_each(|end| remove(&path(end)))?;
             write_private(&path("epoch"), epoch.as_bytes())?;
         }
-        folder::kept_leaf(dir, &self.authorities[ca as usize], wanted)
+        directory::kept_leaf(dir, &self.authorities[ca as usize], wanted)
     }
 
     fn serving_leaf(&self, dir: &Path, options: &Options) -> Result<Leaf, Error> {
@@ -105,7 +105,7 @@ impl Pki {
     /// The same with the administrator's file of keys for Secrets.
     pub fn load_with_key_file(dir: &Path, options: &Options, key_file: Option<&Path>) -> Result<Self, Error> {
         private_dir(dir)?;
-        let loaded = Loaded::of(folder::load_or_create(dir)?, key_file)?;
+        let loaded = Loaded::of(directory::load_or_create(dir)?, key_file)?;
         let [server, client, request_header, peer] = Ca::ALL.map(|ca| Roots::new(loaded.keys.trusted(ca)));
         let pki = Self(Arc::new(Inner {
             dir: dir.to_owned(),
@@ -162,12 +162,12 @@ impl Pki {
     pub fn install(&self, keys: &KeySet) -> Result<(), Error> {
         let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let loaded = self.successor(keys)?;
-        folder::write(&self.0.dir, keys)?;
+        directory::write(&self.0.dir, keys)?;
         self.0.current.store(Arc::new(loaded));
         self.publish()
     }
 
-    /// The authority that signs now.
+    /// The CA that signs now.
     pub fn authority(&self, ca: Ca) -> Authority {
         self.0.current.load().authorities[ca as usize].clone()
     }
@@ -180,7 +180,7 @@ impl Pki {
         self.authority(Ca::Client)
     }
 
-    /// The trusted authorities of one kind, now and after replacements.
+    /// The trusted CAs of one kind, now and after replacements.
     pub fn roots(&self, ca: Ca) -> Roots {
         self.0.roots[ca as usize].clone()
     }
@@ -202,9 +202,9 @@ impl Pki {
         self.keys().0.into_iter().collect()
     }
 
-    /// The servers' authorities that the server with the folder `dir` trusts, PEM.
+    /// The servers' CAs that the server with the directory `dir` trusts, PEM.
     pub fn server_authorities_in(dir: &Path) -> Result<String, Error> {
-        Ok(crate::file::certificates_pem(&folder::load_or_create(dir)?.trusted(Ca::Server)))
+        Ok(crate::file::certificates_pem(&directory::load_or_create(dir)?.trusted(Ca::Server)))
     }
 
     /// Writes another server's [`Self::shared_files`] to `dir`. Other file names are refused.
@@ -212,7 +212,7 @@ impl Pki {
         let keys = KeySet(files.iter().cloned().collect());
         keys.check_names()?;
         private_dir(dir)?;
-        folder::write(dir, &keys)
+        directory::write(dir, &keys)
     }
 
     /// TLS configurations for both sides of connections between servers.
@@ -242,7 +242,7 @@ impl Pki {
         tls::client_config(self.roots(Ca::Server), Some(&Identity::new(leaf)?))
     }
 
-    /// A certificate that is kept on disk, with the chain of its authority. It is replaced if its subject or authority
+    /// A certificate that is kept on disk, with the chain of its CA. It is replaced if its subject or CA
     /// differs or it expires soon.
     pub(crate) fn leaf(&self, ca: Ca, wanted: &Wanted<'_>) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
         let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);

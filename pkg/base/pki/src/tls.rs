@@ -1,4 +1,4 @@
-//! rustls configurations whose certificates and authorities can be replaced while they are in use. New handshakes use
+//! rustls configurations whose certificates and CAs can be replaced while they are in use. New handshakes use
 //! the new ones.
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl Identity {
         self.replace_with_chain(leaf, &[])
     }
 
-    /// `chain` links the certificate to authorities that its own has replaced.
+    /// `chain` links the certificate to CAs that its own has replaced.
     pub(crate) fn replace_with_chain(&self, leaf: &Leaf, chain: &[CertificateDer<'static>]) -> Result<(), Error> {
         self.0.store(Arc::new(certified(leaf, chain)?));
         Ok(())
@@ -67,7 +67,7 @@ impl ResolvesClientCert for Identity {
     }
 }
 
-/// Trusts the given authorities.
+/// Trusts the given CAs.
 pub fn roots<'a>(cas: impl IntoIterator<Item = &'a CertificateDer<'static>>) -> Result<Roots, Error> {
     Roots::new(cas.into_iter().cloned().collect())
 }

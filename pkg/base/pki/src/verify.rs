@@ -26,7 +26,7 @@ pub struct ClientSubject {
     pub not_after: SystemTime,
 }
 
-/// Verifies client certificates against a set of authorities.
+/// Verifies client certificates against a set of CAs.
 #[derive(Clone, Debug)]
 pub struct ClientVerifier(Roots);
 
@@ -44,7 +44,7 @@ impl ClientVerifier {
         self.0.current().version
     }
 
-    /// Returns when a replacement of the authorities, a jump of the clock or its expiry leaves `chain` refused. The caller
+    /// Returns when a replacement of the CAs, a jump of the clock or its expiry leaves `chain` refused. The caller
     /// closes the connection then, so that the client can present a newer certificate. Never returns for a client
     /// without one.
     pub async fn until_refused(&self, chain: &[CertificateDer<'_>]) {

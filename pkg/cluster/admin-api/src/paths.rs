@@ -8,7 +8,7 @@ pub const SERVERS_PATH: &str = "/v1-coracle/servers";
 pub const STORE_PATH: &str = "/v1-coracle/store";
 /// The state of certificates and keys, and their replacement.
 pub const KEYS_PATH: &str = "/v1-coracle/keys";
-/// Anyone may read the certificates of the servers' authority here. Joining machines verify them with the hash in their
+/// Anyone may read the certificates of the servers' CA here. Joining machines verify them with the hash in their
 /// token.
 pub const AUTHORITY_PATH: &str = "/cacerts";
 /// Lists, saves and deletes the snapshots of one server. To save one can take long.

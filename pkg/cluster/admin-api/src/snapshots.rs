@@ -1,6 +1,6 @@
 //! The messages of `/v1-coracle/snapshots`.
 //!
-//! `S` is `backup::folder::Listed`, which belongs to the file format. The API server passes it on as JSON.
+//! `S` is `backup::directory::Listed`, which belongs to the file format. The API server passes it on as JSON.
 
 use std::path::PathBuf;
 

@@ -34,7 +34,7 @@ pub struct ServerStatus {
     pub ready: bool,
     /// "ready", or why it is not.
     pub state: String,
-    /// Whether the other ready voters are a majority.
+    /// Whether the other ready voters are a quorum.
     pub may_stop: bool,
 }
 
@@ -94,11 +94,11 @@ impl ClusterStatus {
     /// `group` and `store` are the answers of one server, and `ready` is the result of its `/readyz`.
     pub fn new(group: &ServerList, store: &StoreReport, ready: bool) -> Self {
         let voters = || group.members.iter().filter(|member| member.voter);
-        let majority = voters().count() / 2 + 1;
+        let quorum = voters().count() / 2 + 1;
         let has_leader = group.members.iter().any(|member| member.leader)
-            && voters().filter(|member| member.reachable).count() >= majority;
+            && voters().filter(|member| member.reachable).count() >= quorum;
         let doubt = |member: &ServerMember| match () {
-            () if !has_leader => Some("waits for a majority"),
+            () if !has_leader => Some("waits for a quorum"),
             () if role_of(member) == "learner" => Some("is joining"),
             () if !member.reachable => Some("does not answer the leader"),
             () if member.id == group.answered_by && !ready => Some("fails /readyz"),
@@ -109,10 +109,10 @@ impl ClusterStatus {
         let serving = servers.iter().filter(|server| server.ready && server.votes()).count();
         let mut problems = group.warnings.clone();
         if !has_leader {
-            problems.push(format!("there is no leader: nothing can be written until {majority} servers work together"));
+            problems.push(format!("there is no leader: nothing can be written until {quorum} servers work together"));
         }
         for server in &mut servers {
-            server.may_stop = serving - usize::from(server.ready && server.votes()) >= majority;
+            server.may_stop = serving - usize::from(server.ready && server.votes()) >= quorum;
             if !server.ready {
                 problems.push(format!("{}: {}", server.name, server.state));
             }
@@ -121,7 +121,7 @@ impl ClusterStatus {
             let warnings = member.statistics().into_iter().flat_map(|own| &own.warnings);
             problems.extend(warnings.map(|warning| format!("{}: {warning}", member.name)));
         }
-        Self { servers, may_stop_one: serving > majority, backups: None, problems }
+        Self { servers, may_stop_one: serving > quorum, backups: None, problems }
     }
 
     /// Adds a check of the bucket, which replaces the leader's older one.
@@ -162,7 +162,7 @@ impl fmt::Display for ClusterStatus {
         match (self.may_stop_one, spare.is_empty()) {
             (true, _) => writeln!(f, "Any one server may be stopped.")?,
             (false, false) => writeln!(f, "Only {} may be stopped: writes need all others.", spare.join(", "))?,
-            (false, true) => writeln!(f, "No server can be spared: writes need a majority.")?,
+            (false, true) => writeln!(f, "No server can be spared: writes need a quorum.")?,
         }
         let voters = self.servers.iter().filter(|server| server.votes()).count();
         if voters > 0 && voters % 2 == 0 {
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_majority_is_none() {
+    fn a_leader_without_a_quorum_is_none() {
         let (mut group, store) = answers(&["a", "b"]);
         group["members"][1]["reachable"] = json!(false);
         assert!(status(&group, &store, false).problems[0].starts_with("there is no leader"));

@@ -1,4 +1,4 @@
-//! A restore into a folder of its own, to learn whether it works.
+//! A restore into a directory of its own, to learn whether it works.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -7,13 +7,13 @@ use std::path::Path;
 use crate::lineage::Replaced;
 use crate::{Archive, Error, restore};
 
-/// Fails unless `folder` is missing or empty, so that a drill never replaces a server's data.
-pub fn check_unused(folder: &Path) -> Result<(), Error> {
-    match fs::read_dir(folder).map(|mut entries| entries.next().is_none()) {
+/// Fails unless `directory` is missing or empty, so that a drill never replaces a server's data.
+pub fn check_unused(directory: &Path) -> Result<(), Error> {
+    match fs::read_dir(directory).map(|mut entries| entries.next().is_none()) {
         Ok(true) => Ok(()),
-        Ok(false) => Err(Error::NotEmpty(folder.to_owned())),
+        Ok(false) => Err(Error::NotEmpty(directory.to_owned())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(Error::io(folder)(error)),
+        Err(error) => Err(Error::io(directory)(error)),
     }
 }
 

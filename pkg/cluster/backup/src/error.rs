@@ -14,7 +14,7 @@ pub enum Error {
         /// The problem.
         why: ArchiveError,
     },
-    /// The store in the data folder cannot be used.
+    /// The store in the data directory cannot be used.
     #[error(transparent)]
     Store(#[from] raft::OpenError),
     /// The keys cannot be read or written.
@@ -23,29 +23,29 @@ pub enum Error {
     #[error(transparent)]
     Write(#[from] component_base::durable::WriteError),
     /// There is no such snapshot.
-    #[error("there is no snapshot {name:?} in {}", folder.display())]
-    NotFound { name: String, folder: PathBuf },
+    #[error("there is no snapshot {name:?} in {}", directory.display())]
+    NotFound { name: String, directory: PathBuf },
     /// The text is not a valid snapshot name.
     #[error("invalid snapshot name {0:?}: use letters, digits, dots, dashes and underscores")]
     Name(String),
     /// The client that requested the snapshot disconnected or cancelled it.
     #[error("cancelled: no snapshot was saved")]
     Cancelled,
-    /// The data folder has no server to reset.
+    /// The data directory has no server to reset.
     #[error("{} has no data of a server: give the --data-dir of the server to reset", .0.display())]
     NoServer(PathBuf),
     /// Other servers run, so this one cannot be made the only one.
     #[error("other servers of the cluster are running: {0}; stop them first, or their new changes will be lost")]
     Running(String),
-    /// A folder that has to be replaced is a mount point.
+    /// A directory that has to be replaced is a mount point.
     #[error(
         "{} is a mount point, so it cannot be replaced; nothing was changed. Copy its files elsewhere, unmount it, put \
-         the files into the folder, and try again. To give the store its own disk, mount that disk at --data-dir",
+         the files into the directory, and try again. To give the store its own disk, mount that disk at --data-dir",
         .0.display()
     )]
     Mounted(PathBuf),
-    /// The folder for a drill has files.
-    #[error("{} is not empty; a drill needs a new folder", .0.display())]
+    /// The directory for a drill has files.
+    #[error("{} is not empty; a drill needs a new directory", .0.display())]
     NotEmpty(PathBuf),
     /// The running store refused a write.
     #[error("cannot record the cluster's lineage: {0}")]
@@ -56,7 +56,7 @@ pub enum Error {
     /// The file system failed.
     #[error("{}: {why}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The system's error.
         why: io::Error,

@@ -1,4 +1,4 @@
-//! Snapshots of a running server: saved on request or by schedule, kept in one folder of this machine.
+//! Snapshots of a running server: saved on request or by schedule, kept in one directory of this machine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::archive::{Contents, Files, Header};
 use crate::error::Error;
-use crate::folder::{self, Listed};
+use crate::directory::{self, Listed};
 use crate::health::Health;
 use crate::lineage::Lineage;
 use crate::saving::Saving;
@@ -46,8 +46,8 @@ static SAVED_AT: LazyLock<Gauge> = LazyLock::new(|| {
     )
 });
 
-/// The folder for snapshots. It is outside of the server's own folder, which a restore or a new join moves aside.
-pub fn snapshot_folder(data_dir: &Path, configured: Option<&Path>) -> PathBuf {
+/// The directory for snapshots. It is outside of the server's own directory, which a restore or a new join moves aside.
+pub fn snapshot_directory(data_dir: &Path, configured: Option<&Path>) -> PathBuf {
     configured.map_or_else(|| data_dir.join("snapshots"), Path::to_owned)
 }
 
@@ -57,8 +57,8 @@ pub struct Source {
     pub pki: Pki,
     /// The file with the server token.
     pub token: PathBuf,
-    /// The folder for snapshots.
-    pub folder: PathBuf,
+    /// The directory for snapshots.
+    pub directory: PathBuf,
     /// The name of this machine's node.
     pub node: String,
     /// The settings that all servers of the cluster share, by flag.
@@ -99,9 +99,9 @@ impl SnapshotKeeper {
         &self.0.source.node
     }
 
-    /// The folder for snapshots.
-    pub fn folder(&self) -> &Path {
-        &self.0.source.folder
+    /// The directory for snapshots.
+    pub fn directory(&self) -> &Path {
+        &self.0.source.directory
     }
 
     pub fn storage(&self) -> &Storage {
@@ -166,13 +166,13 @@ impl SnapshotKeeper {
         let _only = self.0.saving.lock().await;
         if let Err(error) = self.0.source.storage.read_barrier().await {
             // An old snapshot is better than none.
-            tracing::warn!(%error, "no majority of servers answers; saving this server's state, which may be old");
+            tracing::warn!(%error, "no quorum of servers answers; saving this server's state, which may be old");
         }
         let name = name.to_owned();
         self.blocking(move |source| {
-            let saved = folder::save(&source.folder, &name, &source.contents()?, &saving)?;
+            let saved = directory::save(&source.directory, &name, &source.contents()?, &saving)?;
             if awaits_upload {
-                outbox::add(&source.folder, &saved.name)?;
+                outbox::add(&source.directory, &saved.name)?;
             }
             Ok(saved)
         })
@@ -182,30 +182,30 @@ impl SnapshotKeeper {
     /// The snapshots that are not in the bucket yet, oldest first.
     pub async fn awaiting_upload(&self) -> Result<Vec<Listed>, Error> {
         let _only = self.0.saving.lock().await;
-        self.blocking(|source| outbox::list(&source.folder)).await
+        self.blocking(|source| outbox::list(&source.directory)).await
     }
 
     /// Takes a snapshot off [`Self::awaiting_upload`].
     pub async fn end_upload(&self, name: &str) -> Result<(), Error> {
         let name = name.to_owned();
-        self.blocking(move |source| outbox::remove(&source.folder, &name)).await
+        self.blocking(move |source| outbox::remove(&source.directory, &name)).await
     }
 
     /// Lists the snapshots, oldest first.
     pub async fn list(&self) -> Result<Vec<Listed>, Error> {
-        self.blocking(|source| folder::list(&source.folder)).await
+        self.blocking(|source| directory::list(&source.directory)).await
     }
 
     /// Deletes the snapshot `name`.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let name = name.to_owned();
-        self.blocking(move |source| folder::delete(&source.folder, &name)).await
+        self.blocking(move |source| directory::delete(&source.directory, &name)).await
     }
 
     /// Deletes the oldest snapshots whose name begins with `name` until `keep` are left. Returns the deleted ones.
     pub async fn prune(&self, name: &str, keep: usize) -> Result<Vec<String>, Error> {
         let name = name.to_owned();
-        let deleted = self.blocking(move |source| folder::prune(&source.folder, &name, &source.node, keep)).await?;
+        let deleted = self.blocking(move |source| directory::prune(&source.directory, &name, &source.node, keep)).await?;
         if !deleted.is_empty() {
             tracing::info!(snapshots = deleted.join(","), "deleted old snapshots");
         }

@@ -1,20 +1,20 @@
 //! Backups of a cluster: saving snapshots, restoring one, and turning one of several servers into a cluster of its own.
 //!
-//! A snapshot holds the whole cluster: its objects at one revision, its authorities with their keys, its server token,
+//! A snapshot holds the whole cluster: its objects at one revision, its CAs with their keys, its server token,
 //! and the settings that its servers must share. It is as secret as those keys. Everyone who trusted the cluster
 //! (kubeconfigs, tokens, certificates) trusts a restored one too, on any host and address. Its servers do not: for them
 //! it is a new cluster (see [`raft::offline`]). Its revisions continue far beyond the old ones ([`revision`]), so that
 //! no client confuses the two histories.
 //!
-//! Nothing is overwritten: one atomic step moves the old folder aside and the new one into its place.
+//! Nothing is overwritten: one atomic step moves the old directory aside and the new one into its place.
 //!
-//! It must not know HTTP, flags, or what an object means. Start reading at [`archive`], then [`folder`] and
+//! It must not know HTTP, flags, or what an object means. Start reading at [`archive`], then [`directory`] and
 //! [`restore`]; [`keeper`] saves the snapshots of a running server, and [`replay`] moves one on to a later moment.
 
 pub mod archive;
 pub mod drill;
 mod error;
-pub mod folder;
+pub mod directory;
 pub mod health;
 pub mod keeper;
 pub mod lineage;

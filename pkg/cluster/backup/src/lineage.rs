@@ -1,7 +1,7 @@
 //! The descent of a cluster that was restored or reset.
 //!
 //! It is an object in the replicated store, so every server has it, however and whenever it joined. Each server copies
-//! the earlier IDs to its folder, where they can be read while it is stopped. Version 0.2.0 kept them only in the folder
+//! the earlier IDs to its directory, where they can be read while it is stopped. Version 0.2.0 kept them only in the directory
 //! of the server that was restored; that server adds them to the store.
 
 use std::convert::Infallible;
@@ -39,7 +39,7 @@ impl Lineage {
         )
     }
 
-    /// The lineage of `cluster`, from the IDs in a folder or header and the object in its state.
+    /// The lineage of `cluster`, from the IDs in a directory or header and the object in its state.
     pub(crate) fn in_state(cluster: u64, earlier: Vec<u64>, state: &mvcc::Snapshot) -> Self {
         Self::merged(cluster, earlier, state.get(KEY.as_bytes()).as_ref().map(|record| &record.body()[..]))
     }
@@ -113,7 +113,7 @@ pub fn count_objects(state: &mvcc::Snapshot) -> usize {
     state.len() - usize::from(state.get(KEY.as_bytes()).is_some())
 }
 
-/// Keeps the earlier IDs in the store and in this server's folder the same. Runs until it is dropped.
+/// Keeps the earlier IDs in the store and in this server's directory the same. Runs until it is dropped.
 pub async fn share(storage: &Storage) {
     loop {
         if let Err(error) = follow(storage).await {
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ids_go_from_a_folder_to_the_store_and_back() {
+    async fn ids_go_from_a_directory_to_the_store_and_back() {
         let dir = tempfile::tempdir().unwrap();
         let db = dir.path().join("db");
         raft::offline::create(&db, &SnapshotBuilder::default().finish(50), vec![7]).unwrap();

@@ -1,4 +1,4 @@
-//! Replaces a folder and keeps the old one. Only the newest old folder is kept, readable by root alone, since it holds
+//! Replaces a directory and keeps the old one. Only the newest old directory is kept, readable by root alone, since it holds
 //! keys.
 
 use std::fs;
@@ -12,34 +12,34 @@ use rustix::io::Errno;
 
 use crate::Error;
 
-/// An old folder that was moved aside.
+/// An old directory that was moved aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aside {
     /// Its new location.
     pub path: PathBuf,
-    /// Older folders that were removed, as only the newest is kept.
+    /// Older directories that were removed, as only the newest is kept.
     pub removed: Vec<PathBuf>,
 }
 
-/// Fails for a mount point. It cannot be renamed, and it would move aside with a folder that contains it.
-pub(crate) fn refuse_mount(folder: &Path) -> Result<(), Error> {
-    let status = statx(CWD, folder, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+/// Fails for a mount point. It cannot be renamed, and it would move aside with a directory that contains it.
+pub(crate) fn refuse_mount(directory: &Path) -> Result<(), Error> {
+    let status = statx(CWD, directory, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
     let mounted = match status.ok().filter(|status| status.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)) {
         Some(status) => status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
         // Linux before 5.8.
         None => {
             let device = |path: &Path| fs::symlink_metadata(path).ok().map(|metadata| metadata.dev());
-            device(folder) != device(&folder.join(".."))
+            device(directory) != device(&directory.join(".."))
         }
     };
-    if mounted { Err(Error::Mounted(folder.to_owned())) } else { Ok(()) }
+    if mounted { Err(Error::Mounted(directory.to_owned())) } else { Ok(()) }
 }
 
-/// Moves `new` to `current`. If `current` exists, it moves to `current-old-<now>`, and older folders of that kind are
+/// Moves `new` to `current`. If `current` exists, it moves to `current-old-<now>`, and older directories of that kind are
 /// removed. If it is `unused`, it is removed instead. After a power failure, `current` is either the old or the new
-/// folder.
+/// directory.
 ///
-/// On file systems that cannot exchange two folders, `current` may be missing after a power failure while `new` is
+/// On file systems that cannot exchange two directories, `current` may be missing after a power failure while `new` is
 /// complete.
 pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> Result<Option<Aside>, Error> {
     let parent = current.parent().unwrap_or(Path::new("/"));
@@ -50,7 +50,7 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
         return Ok(None);
     }
     let aside = free_name(current, now);
-    // The new folder takes the name for old ones first, so that the exchange is the last step.
+    // The new directory takes the name for old ones first, so that the exchange is the last step.
     fs::rename(new, &aside).map_err(Error::io(new))?;
     match renameat_with(CWD, &aside, CWD, current, RenameFlags::EXCHANGE) {
         Ok(()) => {}
@@ -72,7 +72,7 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
     keep_alone(current, aside).map(Some)
 }
 
-/// Moves a folder to a free name beside it, and removes older ones that were kept.
+/// Moves a directory to a free name beside it, and removes older ones that were kept.
 pub(crate) fn move_aside(current: &Path, now: u64) -> Result<Aside, Error> {
     let aside = free_name(current, now);
     fs::rename(current, &aside).map_err(Error::io(current))?;
@@ -81,7 +81,7 @@ pub(crate) fn move_aside(current: &Path, now: u64) -> Result<Aside, Error> {
     keep_alone(current, aside)
 }
 
-/// The old folders of `current`, oldest first.
+/// The old directories of `current`, oldest first.
 pub(crate) fn kept(current: &Path) -> Vec<PathBuf> {
     let prefix = format!("{}-old-", name(current));
     let number = |path: &PathBuf| name(path).strip_prefix(&prefix)?.parse::<u64>().ok();
@@ -95,7 +95,7 @@ fn keep_alone(current: &Path, path: PathBuf) -> Result<Aside, Error> {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).map_err(Error::io(&path))?;
     let mut removed = kept(current);
     removed.retain(|other| *other != path);
-    // The replacement is done, so a failure here is no error. Folders that remain are logged at the next start.
+    // The replacement is done, so a failure here is no error. Directories that remain are logged at the next start.
     removed.retain(|other| fs::remove_dir_all(other).is_ok());
     Ok(Aside { path, removed })
 }
@@ -113,9 +113,9 @@ fn free_name(current: &Path, now: u64) -> PathBuf {
     named(at)
 }
 
-/// Syncs all files and folders of a tree.
-fn sync_tree(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+/// Syncs all files and directories of a tree.
+fn sync_tree(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             sync_tree(&entry.path())?;
@@ -123,7 +123,7 @@ fn sync_tree(folder: &Path) -> io::Result<()> {
             sync(&entry.path())?;
         }
     }
-    sync(folder)
+    sync(directory)
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_old_folder_is_kept() {
+    fn only_the_newest_old_directory_is_kept() {
         let root = tempfile::tempdir().unwrap();
         let new = root.path().join("server.new");
         let current = root.path().join("server");

@@ -1,7 +1,7 @@
 //! Starts a new cluster from a snapshot, or from the data of one server.
 //!
-//! The new data is built in a folder beside the old one, and the two are exchanged in a single system call. The old
-//! folder is kept until the next exchange, so snapshots must lie outside of it. Other servers of the old cluster learn
+//! The new data is built in a directory beside the old one, and the two are exchanged in a single system call. The old
+//! directory is kept until the next exchange, so snapshots must lie outside of it. Other servers of the old cluster learn
 //! that it was replaced and stop; they join again with `--resync`.
 
 use std::fs::{self, DirBuilder, File};
@@ -21,9 +21,9 @@ pub use crate::place::Aside;
 use crate::place::{kept, move_aside, refuse_mount, take_place};
 use crate::revision;
 
-/// The file with the server token, in a snapshot and in a server's folder.
+/// The file with the server token, in a snapshot and in a server's directory.
 pub const TOKEN: &str = "token";
-/// The file in a server's folder with the settings of the snapshot, until the first start.
+/// The file in a server's directory with the settings of the snapshot, until the first start.
 pub const SETTINGS: &str = "settings.json";
 /// This file exists after a reset, until the server starts normally.
 pub const RESET_FLAG: &str = "reset-flag";
@@ -58,8 +58,8 @@ pub fn open(path: &Path) -> Result<Archive, Error> {
     archive::read(BufReader::with_capacity(1 << 20, file)).map_err(Error::archive(path))
 }
 
-/// Replaces the data folder's cluster by the one in the snapshot `archive`, read from `path`. No server may run on the
-/// folder. `now` is in Unix seconds; `done` gets a description of each finished step. `replaces` is for
+/// Replaces the data directory's cluster by the one in the snapshot `archive`, read from `path`. No server may run on the
+/// directory. `now` is in Unix seconds; `done` gets a description of each finished step. `replaces` is for
 /// [`Start::replaces`].
 pub fn restore(
     (path, archive): (&Path, Archive),
@@ -72,21 +72,21 @@ pub fn restore(
     // Locks the old store until the end.
     let held = lock_for_move(&server)?;
     let new = data_dir.join("server.new");
-    remove_folder(&new)?;
+    remove_directory(&new)?;
     let built = build((path, archive), replaces, &new, now, done).and_then(|restored| {
-        // If an earlier restore was never started, its folder is removed, and the data from before it remains the one
+        // If an earlier restore was never started, its directory is removed, and the data from before it remains the one
         // that is kept.
         let aside = take_place(&new, &server, now, server.join(SETTINGS).exists())?;
         Ok(Restored { aside, ..restored })
     });
     if built.is_err() {
-        remove_folder(&new)?;
+        remove_directory(&new)?;
     }
     drop(held);
     built
 }
 
-/// Checks that a server's folder can move aside, and locks its store if it has one.
+/// Checks that a server's directory can move aside, and locks its store if it has one.
 fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
     let db = server.join("db");
     refuse_mount(server)?;
@@ -94,7 +94,7 @@ fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
     Ok(db.exists().then(|| raft::DataDirectory::open(&db)).transpose()?)
 }
 
-/// Builds a server's folder from a snapshot.
+/// Builds a server's directory from a snapshot.
 fn build(
     (path, archive): (&Path, Archive),
     replaces: Option<Vec<Replaced>>,
@@ -161,7 +161,7 @@ fn refuse_others(others: &[Other]) -> Result<(), Error> {
     if running.is_empty() { Ok(()) } else { Err(Error::Running(running.join(", "))) }
 }
 
-/// Makes the server of a data folder the only one of its cluster. It must be stopped, and so must all others.
+/// Makes the server of a data directory the only one of its cluster. It must be stopped, and so must all others.
 ///
 /// The whole log counts, including entries that were never acknowledged here: the cluster may have committed them, and
 /// clients that got no answer must expect either outcome.
@@ -176,7 +176,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     refuse_others(&found.others)?;
     done(format!("read {} objects at revision {}", found.state.len(), found.state.revision()));
     let new = server.join("db.new");
-    remove_folder(&new)?;
+    remove_directory(&new)?;
     let before = Lineage::in_state(found.owner.cluster.unwrap_or(0), found.owner.earlier.clone(), &found.state).ids();
     let built = begin_anew(&new, &found.state, before, None, now).and_then(|restored| {
         let aside = take_place(&new, &db, now, false)?;
@@ -186,7 +186,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     let restored = match built {
         Ok(restored) => restored,
         Err(error) => {
-            remove_folder(&new)?;
+            remove_directory(&new)?;
             return Err(error);
         }
     };
@@ -195,7 +195,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     Ok(restored)
 }
 
-/// Moves a server's folder aside, so that the server can join its cluster again. The server must be stopped.
+/// Moves a server's directory aside, so that the server can join its cluster again. The server must be stopped.
 pub fn set_aside(data_dir: &Path, now: u64) -> Result<Aside, Error> {
     let server = data_dir.join("server");
     let held = lock_for_move(&server)?;
@@ -204,19 +204,19 @@ pub fn set_aside(data_dir: &Path, now: u64) -> Result<Aside, Error> {
     aside
 }
 
-/// Old folders with keys and data that are still beside the server's.
+/// Old directories with keys and data that are still beside the server's.
 pub fn left_over(data_dir: &Path) -> Vec<PathBuf> {
     let server = data_dir.join("server");
     [kept(&server), kept(&server.join("db"))].concat()
 }
 
-/// The folder of an interrupted restore, if the server's own folder is missing.
+/// The directory of an interrupted restore, if the server's own directory is missing.
 pub fn half_done(data_dir: &Path) -> Option<PathBuf> {
     let new = data_dir.join("server.new");
     (new.exists() && !data_dir.join("server").exists()).then_some(new)
 }
 
-fn remove_folder(path: &Path) -> Result<(), Error> {
+fn remove_directory(path: &Path) -> Result<(), Error> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io(path)(error)),
         _ => Ok(()),

@@ -65,7 +65,7 @@ impl<'a> Run<'a> {
                     foreign.map(|step| format!("{}: it is a server of another cluster", step.machine.address())),
                 );
             }
-            // Stopped servers may bring the majority back.
+            // Stopped servers may bring the quorum back.
             Some(Err(error)) if self.with(Action::Start, true).next().is_none() => problems.push(error.to_string()),
             _ => {}
         }
@@ -121,7 +121,7 @@ impl<'a> Run<'a> {
         for Step { machine, .. } in self.with(Action::Rejoin, true) {
             self.fleet.in_time(machine, machine.login.call("stop", &[])).await?;
         }
-        // These serve nobody, and may need each other for a majority.
+        // These serve nobody, and may need each other for a quorum.
         all(self.with(Action::Found, true).chain(self.with(Action::Start, true)).map(|step| self.change(step))).await?;
         self.restart_servers().await?;
         for step in self.with(Action::Rejoin, true).chain(self.with(Action::Join, true)) {
@@ -281,7 +281,7 @@ impl<'a> Run<'a> {
         }
         self.fleet.until(async || self.api.drain(name).await).await?;
         if is_server {
-            // The cluster refuses if it would lose its majority.
+            // The cluster refuses if it would lose its quorum.
             self.api.send("DELETE", &server_path(name), &Value::Null, &[404]).await.map(drop)?;
         }
         self.api.delete_node(name).await?;

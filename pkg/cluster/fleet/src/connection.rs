@@ -13,8 +13,8 @@ use tempfile::TempDir;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Runs the master of the connection, given as arguments after its folder. When standard input closes, which it does however
-/// this process ends, the script ends the master and removes the folder.
+/// Runs the master of the connection, given as arguments after its directory. When standard input closes, which it does however
+/// this process ends, the script ends the master and removes the directory.
 const KEEPER: &str = r#"folder=$1; shift; exec 3<&0; trap : HUP INT TERM
 "$@" 3<&- & master=$!
 { read -r _ <&3; kill $master; } 2>/dev/null & watcher=$!
@@ -36,8 +36,8 @@ fn pause_after(attempts: u32) -> Duration {
     exponential_delay(FIRST_PAUSE, LONGEST_PAUSE, attempts.saturating_sub(1))
 }
 
-/// A private folder whose path is short, and has no character that ssh would expand.
-fn socket_folder(parents: impl IntoIterator<Item = PathBuf>) -> io::Result<TempDir> {
+/// A private directory whose path is short, and has no character that ssh would expand.
+fn socket_directory(parents: impl IntoIterator<Item = PathBuf>) -> io::Result<TempDir> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     let fits = |text: &str| text.starts_with('/') && text.len() <= PARENT_BYTES_MAX && text.chars().all(is_plain);
     let create = |parent: &Path| {
@@ -53,21 +53,21 @@ struct Master {
     keeper: Child,
     messages: File,
     socket: PathBuf,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Master {
     /// `ssh` returns the command of a master with this socket.
     fn start(ssh: impl FnOnce(&Path) -> Command) -> io::Result<Self> {
         let parents = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).into_iter().chain([std::env::temp_dir()]);
-        let folder = socket_folder(parents)?;
-        let socket = folder.path().join("s");
-        let messages = tempfile::tempfile_in(folder.path())?;
+        let directory = socket_directory(parents)?;
+        let socket = directory.path().join("s");
+        let messages = tempfile::tempfile_in(directory.path())?;
         let ssh = ssh(&socket);
         let mut keeper = Command::new("/bin/sh");
-        keeper.args(["-c", KEEPER, "sh"]).arg(folder.path()).arg(ssh.get_program()).args(ssh.get_args());
+        keeper.args(["-c", KEEPER, "sh"]).arg(directory.path()).arg(ssh.get_program()).args(ssh.get_args());
         let keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(messages.try_clone()?).spawn()?;
-        Ok(Self { keeper, messages, socket, _folder: folder })
+        Ok(Self { keeper, messages, socket, _directory: directory })
     }
 
     fn runs(&mut self) -> bool {
@@ -184,13 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn the_socket_has_a_short_and_private_folder() {
+    fn the_socket_has_a_short_and_private_directory() {
         let parent = tempfile::tempdir().unwrap();
         let unfit = ["x".repeat(80), "%h".to_owned(), "a b".to_owned()].map(|name| parent.path().join(name));
-        unfit.iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
-        let folder = socket_folder(unfit.into_iter().chain(["/missing".into()])).unwrap();
-        assert_eq!(folder.path().parent(), Some(Path::new("/tmp")));
-        assert_eq!(folder.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        unfit.iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
+        let directory = socket_directory(unfit.into_iter().chain(["/missing".into()])).unwrap();
+        assert_eq!(directory.path().parent(), Some(Path::new("/tmp")));
+        assert_eq!(directory.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
     }
 
     #[tokio::test]

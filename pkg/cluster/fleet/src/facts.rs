@@ -27,7 +27,7 @@ pub(crate) struct Store {
     pub ids: Option<StoreIds>,
     /// The cluster of the data that this machine has set aside.
     pub replaced: Option<u64>,
-    /// The digest of the servers' authority.
+    /// The digest of the servers' CA.
     pub authority: String,
     /// It is restored, and has not run since.
     pub is_new_restore: bool,
@@ -46,7 +46,7 @@ pub(crate) struct Facts {
     /// The digests of the program on disk, and of the one that is ready.
     pub installed: String,
     pub running: Option<String>,
-    /// The folder that has its data, or will get it.
+    /// The directory that has its data, or will get it.
     pub data_dir: String,
     /// The store of a server, unless its join is unfinished.
     pub store: Option<Store>,

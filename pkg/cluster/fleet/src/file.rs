@@ -86,7 +86,7 @@ impl ClusterFile {
     fn parse(text: &str, path: &Path, program: Program) -> Result<Self, Error> {
         let top = apimachinery::text::yaml_as_text(text)
             .map_err(|error| Error::file(path)(apimachinery::text::yaml_fault(&error)))?;
-        let mut reader = Reader { folder: path.parent().unwrap_or(Path::new("")), program, problems: Vec::new() };
+        let mut reader = Reader { directory: path.parent().unwrap_or(Path::new("")), program, problems: Vec::new() };
         let file = reader.file(&top);
         Error::unless_empty(reader.problems.iter().map(|problem| format!("{}: {problem}", path.display())).collect())?;
         Ok(file)
@@ -95,7 +95,7 @@ impl ClusterFile {
 
 /// Collects all problems. `at` is the place of a value, for messages.
 struct Reader<'a> {
-    folder: &'a Path,
+    directory: &'a Path,
     program: Program,
     problems: Vec<String>,
 }
@@ -160,7 +160,7 @@ impl Reader<'_> {
         if let Some(address) = &api_address {
             machines.iter_mut().filter(|machine| machine.is_server).for_each(|server| add_name(server, address));
         }
-        ClusterFile { archive: self.folder.join(archive), api_address, machines }
+        ClusterFile { archive: self.directory.join(archive), api_address, machines }
     }
 
     fn machine(&mut self, at: &str, value: &Value, shared: &Machine) -> Machine {
@@ -218,7 +218,7 @@ impl Reader<'_> {
         Login {
             user: user.or(shared.user),
             port: port.and_then(Result::ok).or(shared.port),
-            config: self.text(at, &value["config"]).map(|file| self.folder.join(file)).or(shared.config),
+            config: self.text(at, &value["config"]).map(|file| self.directory.join(file)).or(shared.config),
             ..Login::default()
         }
     }

@@ -226,8 +226,8 @@ impl Fleet<'_> {
         let question =
             format!("Delete the cluster with all its objects, volumes and local snapshots from {}?", all.join(", "));
         let uninstall = async |(machine, facts): &(&Machine, Facts)| {
-            let folders = [facts.data_dir.as_str(), &facts.places.run_dir];
-            self.in_time(machine, machine.login.call("uninstall", &folders))
+            let directories = [facts.data_dir.as_str(), &facts.places.run_dir];
+            self.in_time(machine, machine.login.call("uninstall", &directories))
                 .await
                 .map(|_| self.tell(machine, "uninstalled"))
         };

@@ -64,7 +64,7 @@ fn predecessors(sides: &BTreeMap<u64, Side<'_>>, of: u64) -> BTreeSet<u64> {
 
 /// The ID of the cluster that counts, if any server has one. Servers with another ID are outdated. Any doubt is an error.
 pub(crate) fn current_cluster(found: &[Found<'_>]) -> Result<Option<u64>, String> {
-    const WAY_OUT: &str = "stop Coracle on each server whose data shall go, and move `server` out of its data folder";
+    const WAY_OUT: &str = "stop Coracle on each server whose data shall go, and move `server` out of its data directory";
     let sides = sides(found);
     if sides.len() < 2 {
         return Ok(sides.into_keys().next());

@@ -120,8 +120,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_second_run_is_refused_until_the_file_is_removed_and_then_the_first_stops() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("lock");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("lock");
         let first = take(&file).await.unwrap();
         let refusal = take(&file).await.err().unwrap().to_string();
         assert!(refusal.contains("another run") && refusal.contains(FILE), "{refusal}");

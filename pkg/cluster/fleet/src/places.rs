@@ -14,7 +14,7 @@ use crate::{Error, Program};
 const KEYS: [&str; 5] = ["config", "data-dir", "run-dir", "node-name", "token-file"];
 const SERVER_KEYS: [&str; 2] = ["write-kubeconfig", "https-listen-port"];
 
-/// Returns the contents of the given files, and of the files in the given folders. It leaves out those that do not exist.
+/// Returns the contents of the given files, and of the files in the given directories. It leaves out those that do not exist.
 pub type ReadFiles<'a> = &'a dyn Fn(&[PathBuf]) -> io::Result<Vec<(PathBuf, Vec<u8>)>>;
 
 /// The effective settings of a machine's service.

@@ -55,7 +55,7 @@ places() {
     done
 }
 
-# read_files PATH…: prints the contents and the path of each file, and of the files in each folder.
+# read_files PATH…: prints the contents and the path of each file, and of the files in each directory.
 read_files() {
     for path; do
         for file in "$path" "$path"/* "$path"/.*; do
@@ -68,7 +68,7 @@ read_files() {
 
 digest() { sha256sum "$1" 2>/dev/null | cut -d ' ' -f 1; }
 
-# newest_aside DATA_DIR: the folder that the last restore or new join has set aside, if there is one.
+# newest_aside DATA_DIR: the directory that the last restore or new join has set aside, if there is one.
 newest_aside() { printf '%s\n' "$1"/server-old-* | sort -V | tail -n 1; }
 
 # data_facts DATA_DIR
@@ -82,7 +82,7 @@ data_facts() {
     [ ! -e "$1/server/settings.json" ] || echo "restored=yes"
 }
 
-# facts DATA_DIR WANTED: the data folder of the service, and that of the file.
+# facts DATA_DIR WANTED: the data directory of the service, and that of the file.
 facts() {
     echo "time=$(date +%s)"
     echo "role=$role"

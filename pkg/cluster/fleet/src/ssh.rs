@@ -13,7 +13,7 @@ use crate::Error;
 use crate::connection::Connection;
 
 const FUNCTIONS: &str = include_str!("remote.sh");
-/// The same folder and lock as in `remote.sh`. The transfer holds no lock, because a lost connection can stall it for hours.
+/// The same directory and lock as in `remote.sh`. The transfer holds no lock, because a lost connection can stall it for hours.
 const STAGE: &str = "set -e; d=/usr/local/lib/coracle-cluster; rm -rf $d.*; mkdir -p $d.$$; \
                      tar -xzf - --no-same-owner -C $d.$$; exec 9>/run/coracle-cluster-step.lock; flock 9; rm -rf $d; mv $d.$$ $d";
 /// These enclose the output of a function; a login script may print something around it.

@@ -6,7 +6,7 @@ use component_base::clock::{Clock as _, SystemClock};
 use pki::{Identity, JoinToken, Leaf};
 
 use crate::cluster_client::ClusterClient;
-use crate::cluster_folder::ClusterFolder;
+use crate::cluster_directory::ClusterDirectory;
 use crate::error::{Error, Lockout, ServerProblem, TokenProblem};
 use crate::node_certificate::{NodeCertificate, unix_now};
 use crate::protocol::{ClusterInfo, ClusterInfoResponse};
@@ -21,7 +21,7 @@ pub(crate) enum Answer {
 
 pub(crate) struct Admission {
     pub cluster: ClusterClient,
-    pub folder: ClusterFolder,
+    pub directory: ClusterDirectory,
     /// The certificate by which the servers know this node.
     pub certificate: NodeCertificate,
     pub read_token: ReadToken,
@@ -30,7 +30,7 @@ pub(crate) struct Admission {
 impl Admission {
     /// Presents `own` on a new connection. An error says nothing about the certificate.
     pub async fn ask(&self, own: &Identity) -> Result<Answer, Error> {
-        // One server may be a removed one that still has the old authority. Each attempt goes to the next.
+        // One server may be a removed one that still has the old CA. Each attempt goes to the next.
         for _ in self.cluster.servers().all() {
             match self.cluster.cluster_info_as(Some(own)).await {
                 Err(Error::Server { problem: ServerProblem::Certificate, .. }) => {}
@@ -47,9 +47,9 @@ impl Admission {
         let first = |pem: &str| pki::tls::certs_from_pem(pem.as_bytes()).ok()?.into_iter().next();
         let current = first(&self.cluster.current_authority().await?);
         let known = first(&self.cluster.roots().to_pem());
-        let signer = self.folder.load().and_then(|(_, info)| first(&info.client_ca));
+        let signer = self.directory.load().and_then(|(_, info)| first(&info.client_ca));
         let cert = own.certificate().ok_or(Error::IssuedCertificate)?;
-        // The node may have learned of the new authorities, but not got their certificate any more.
+        // The node may have learned of the new CAs, but not got their certificate any more.
         if current != known || signer.is_some_and(|signer| !pki::inspect::is_signed_by(&cert, &signer)) {
             return Ok(Lockout::AuthoritiesReplaced);
         }
@@ -57,9 +57,9 @@ impl Admission {
         Ok(if has_expired { Lockout::Expired } else { Lockout::Refused })
     }
 
-    /// Gets a new certificate with the token, and saves it with the servers' present authorities.
+    /// Gets a new certificate with the token, and saves it with the servers' present CAs.
     ///
-    /// `held` is the token that the agent had when the servers last accepted it. It cannot introduce an authority, or
+    /// `held` is the token that the agent had when the servers last accepted it. It cannot introduce a CA, or
     /// a leaked and replaced one could win the node back.
     pub async fn rejoin(&self, cause: Lockout, held: Option<&str>) -> Result<(ClusterInfo, Leaf), Error> {
         let text = (self.read_token)().ok_or(Error::LockedOut(cause))?;
@@ -78,11 +78,11 @@ impl Admission {
         })
     }
 
-    /// The servers, whose certificates this node trusts, with a token of their present or an earlier authority.
+    /// The servers, whose certificates this node trusts, with a token of their present or an earlier CA.
     async fn trusted_with(&self, token: JoinToken) -> Result<ClusterClient, Error> {
-        match self.folder.history().fits(&token) {
+        match self.directory.history().fits(&token) {
             true => Ok(self.cluster.using(token)),
-            false => self.cluster.vouched_for_by(&token, self.folder.servers()).await,
+            false => self.cluster.vouched_for_by(&token, self.directory.servers()).await,
         }
     }
 
@@ -91,11 +91,11 @@ impl Admission {
         if token.ca_hash.is_none() {
             return Err(Error::Token(TokenProblem::NoHash));
         }
-        let cluster = self.cluster.vouched_for_by(&token, self.folder.servers()).await?;
+        let cluster = self.cluster.vouched_for_by(&token, self.directory.servers()).await?;
         if is_unchanged {
             return Err(Error::Token(TokenProblem::Unchanged));
         }
-        let history = self.folder.history();
+        let history = self.directory.history();
         let response = cluster.cluster_info::<ClusterInfoResponse>().await?;
         match history.fits(&token) || history.is_related_to(&response.lineage) {
             true => Ok(cluster),
@@ -107,11 +107,11 @@ impl Admission {
     pub async fn join(&self, cluster: &ClusterClient) -> Result<(ClusterInfo, Leaf), Error> {
         let response = checked(cluster.cluster_info().await?)?;
         let leaf = self.request_certificate(cluster).await?;
-        self.folder.save(&response)?;
+        self.directory.save(&response)?;
         if let Some(signer) =
             pki::tls::certs_from_pem(response.cluster.server_ca.as_bytes()).unwrap_or_default().first()
         {
-            self.folder.save_authority(&pki::to_pem("CERTIFICATE", signer))?;
+            self.directory.save_authority(&pki::to_pem("CERTIFICATE", signer))?;
         }
         self.cluster.follow(&response.cluster)?;
         Ok((response.cluster, leaf))

@@ -27,9 +27,9 @@ const AUTHORITY_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone)]
 pub struct ClusterClient {
     servers: Servers,
-    /// That authority at first, and later those of the cluster info.
+    /// That CA at first, and later those of the cluster info.
     roots: pki::Roots,
-    /// The certificate of the servers' authority, PEM.
+    /// The certificate of the servers' CA, PEM.
     ca_pem: String,
     url: String,
     /// A machine that has joined needs none.
@@ -37,7 +37,7 @@ pub struct ClusterClient {
 }
 
 impl ClusterClient {
-    /// Gets the certificate of the servers' authority from the server at `url` and checks it against the hash in the
+    /// Gets the certificate of the servers' CA from the server at `url` and checks it against the hash in the
     /// token. The list of servers is kept in `servers_file`.
     pub async fn find(url: &str, token: &str, servers_file: Option<PathBuf>) -> Result<Self, Error> {
         let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
@@ -65,7 +65,7 @@ impl ClusterClient {
         Ok(Self { servers, roots: roots_of(&ca_pem)?, ca_pem, url: url.to_owned(), token: Some(token) })
     }
 
-    /// Connects to a cluster that this machine joined earlier, whose authority it knows.
+    /// Connects to a cluster that this machine joined earlier, whose CA it knows.
     pub fn known(url: &str, servers_file: Option<PathBuf>, ca_pem: String) -> Result<Self, Error> {
         let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
         Ok(Self {
@@ -83,12 +83,12 @@ impl ClusterClient {
         Self::find(&self.url, &token.to_string(), Some(servers_file)).await
     }
 
-    /// The same servers and authorities, with a token.
+    /// The same servers and CAs, with a token.
     pub(crate) fn using(&self, token: JoinToken) -> Self {
         Self { token: Some(token), ..self.clone() }
     }
 
-    /// Whether the server proves that the authorities known here were replaced: one of them vouches for its certificate,
+    /// Whether the server proves that the CAs known here were replaced: one of them vouches for its certificate,
     /// but it names another as the one that signs.
     pub async fn has_replaced_authorities(&self) -> bool {
         let certs = |pem: &str| pki::tls::certs_from_pem(pem.as_bytes()).unwrap_or_default();
@@ -96,14 +96,14 @@ impl ClusterClient {
         named.first().is_some_and(|signer| !certs(&self.roots.to_pem()).contains(signer))
     }
 
-    /// The authority that signs now, according to a trusted server. PEM.
+    /// The CA that signs now, according to a trusted server. PEM.
     pub(crate) async fn current_authority(&self) -> Result<String, Error> {
         let anonymous = self.connect(None)?.client(USER_AGENT);
         let answer = retry_while_starting(&self.url, || raw::get(&anonymous, AUTHORITY_PATH)).await;
         answer.map_err(|error| explain_missing_authority(&self.url, &error))
     }
 
-    /// Trusts the servers' authorities in `info` from now on.
+    /// Trusts the servers' CAs in `info` from now on.
     pub(crate) fn follow(&self, info: &ClusterInfo) -> Result<(), Error> {
         if !info.server_ca.is_empty() {
             self.roots.replace(pki::tls::certs_from_pem(info.server_ca.as_bytes())?, "")?;
@@ -116,7 +116,7 @@ impl ClusterClient {
         &self.servers
     }
 
-    /// The certificate of the servers' authority, PEM.
+    /// The certificate of the servers' CA, PEM.
     pub fn ca_pem(&self) -> &str {
         &self.ca_pem
     }
@@ -126,7 +126,7 @@ impl ClusterClient {
         Ok(Balanced::new(self.servers.clone(), pki::tls::client_config(self.roots(), identity)?))
     }
 
-    /// The authorities of servers and kubelets.
+    /// The CAs of servers and kubelets.
     pub fn roots(&self) -> pki::Roots {
         self.roots.clone()
     }
@@ -208,7 +208,7 @@ fn is_starting(error: &kube::Error) -> bool {
     status.code == 503 && status.details.as_ref().is_some_and(|details| details.retry_after_seconds > 0)
 }
 
-/// Describes why the certificate of the servers' authority could not be read. That request has no token.
+/// Describes why the certificate of the servers' CA could not be read. That request has no token.
 fn explain_missing_authority(url: &str, error: &kube::Error) -> Error {
     match error {
         kube::Error::Api(status) if status.code != 503 => Error::server(url, ServerProblem::NotCoracle),

@@ -1,4 +1,4 @@
-//! Keeps a running agent's client certificate and authorities valid.
+//! Keeps a running agent's client certificate and CAs valid.
 //!
 //! The agent asks a server when its certificate is due, when its clock jumps, and when a request is rejected. The
 //! servers' clock decides what is due, because they verify the certificates.
@@ -45,7 +45,7 @@ pub(crate) struct Credentials {
     pub admission: Admission,
     /// Presents the client certificate.
     pub own: Identity,
-    /// The authorities of the kubelet's clients.
+    /// The CAs of the kubelet's clients.
     pub clients: Roots,
     /// `None` until a server has accepted this node. Changes with each check that finds it accepted.
     pub accepted: watch::Sender<Option<ServerTime>>,
@@ -108,7 +108,7 @@ impl Credentials {
         };
         let time = ServerTime::of(&response.cluster);
         self.trust(&response.cluster)?;
-        if let Err(error) = self.admission.folder.save(&response) {
+        if let Err(error) = self.admission.directory.save(&response) {
             tracing::warn!(error = error.to_string(), "cannot save the cluster info");
         }
         if until_renewal(&self.own, &self.clients, time.now()).is_zero() {

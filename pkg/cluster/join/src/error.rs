@@ -102,23 +102,23 @@ pub enum TokenProblem {
     Characters,
     #[error(
         "it is for another cluster than --server {url} (the token has the CA hash {expected:.12}…, the server has {found:.12}…), \
-         or from before its authorities were replaced"
+         or from before its CAs were replaced"
     )]
     NotThisServer { url: String, expected: String, found: String },
     #[error(
         "it is for another cluster than the one that this machine belongs to; to join that one instead, \
-         remove the agent folder in --data-dir"
+         remove the agent directory in --data-dir"
     )]
     NotThisMachine,
     #[error("the cluster of --server {0} does not know it; it may have expired or been replaced")]
     Unknown(String),
-    #[error("it has no CA hash, so it cannot vouch for another authority; use a full token (K10…)")]
+    #[error("it has no CA hash, so it cannot vouch for another CA; use a full token (K10…)")]
     NoHash,
     #[error(
-        "a running agent does not return to an earlier authority; if the cluster was restored, a restart is enough"
+        "a running agent does not return to an earlier CA; if the cluster was restored, a restart is enough"
     )]
     Unchanged,
-    #[error("it is for agents, not servers; the server token is in server/token in the data folder of a server")]
+    #[error("it is for agents, not servers; the server token is in server/token in the data directory of a server")]
     ForAgents,
 }
 

@@ -7,7 +7,7 @@
 
 mod admission;
 mod cluster_client;
-mod cluster_folder;
+mod cluster_directory;
 mod credentials;
 mod error;
 mod new_keys;

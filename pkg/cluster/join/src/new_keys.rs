@@ -1,4 +1,4 @@
-//! An agent follows when the servers replace certificates or authorities: see [`KEYS_WANTED`].
+//! An agent follows when the servers replace certificates or CAs: see [`KEYS_WANTED`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,19 +56,19 @@ impl NewKeys {
     }
 
     async fn renew(&self, generation: &str) -> Result<(), Error> {
-        let Credentials { admission: Admission { cluster, folder, certificate, .. }, own, updating, .. } =
+        let Credentials { admission: Admission { cluster, directory, certificate, .. }, own, updating, .. } =
             &*self.credentials;
         let _updating = updating.lock().await;
         let text = raw::get(&self.client, CONFIG_PATH).await?;
         let response: ClusterInfoResponse =
             serde_json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })?;
-        folder.save(&response)?;
+        directory.save(&response)?;
         let info = &response.cluster;
         self.credentials.trust(info)?;
         let serving = (&self.serving.0, &self.serving.1, &info.server_ca);
         for (certificate, identity, authorities) in [(certificate, own, &info.client_ca), serving] {
             let leaf = certificate.request(&self.client).await?;
-            // The controller that signs learns of a new authority a moment after its server.
+            // The controller that signs learns of a new CA a moment after its server.
             if !pki::inspect::is_signed_by(&leaf.cert, &pki::tls::certs_from_pem(authorities.as_bytes())?[0]) {
                 return Err(Error::IssuedCertificate);
             }

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 pub use crate::admission::ReadToken;
 use crate::admission::{Admission, Answer, checked, parse};
 use crate::cluster_client::ClusterClient;
-use crate::cluster_folder::ClusterFolder;
+use crate::cluster_directory::ClusterDirectory;
 use crate::credentials::{Credentials, ServerTime};
 use crate::error::{Error, Lockout, TokenProblem};
 use crate::new_keys::NewKeys;
@@ -28,14 +28,14 @@ use crate::serving_certificate;
 /// How long a start waits for servers if it can do without them.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether an agent with this data folder has joined a cluster.
+/// Whether an agent with this data directory has joined a cluster.
 pub fn has_joined(data_dir: &Path) -> bool {
     saved_info(data_dir).is_some()
 }
 
 /// The settings of the cluster that the agent has joined.
 pub fn saved_info(data_dir: &Path) -> Option<ClusterInfo> {
-    ClusterFolder::of(data_dir).load().map(|(_, info)| info)
+    ClusterDirectory::of(data_dir).load().map(|(_, info)| info)
 }
 
 /// What an agent was started with.
@@ -51,9 +51,9 @@ pub struct Agent<'a> {
 }
 
 impl Agent<'_> {
-    fn admission(&self, cluster: ClusterClient, folder: &ClusterFolder) -> Admission {
-        let certificate = folder.client_certificate(self.node_name);
-        Admission { cluster, folder: folder.clone(), certificate, read_token: self.read_token.clone() }
+    fn admission(&self, cluster: ClusterClient, directory: &ClusterDirectory) -> Admission {
+        let certificate = directory.client_certificate(self.node_name);
+        Admission { cluster, directory: directory.clone(), certificate, read_token: self.read_token.clone() }
     }
 }
 
@@ -66,27 +66,27 @@ pub struct JoinedNode {
 impl JoinedNode {
     /// Joins the cluster, or resumes with what an earlier start saved. A failed join leaves nothing behind.
     pub async fn join(agent: &Agent<'_>) -> Result<Self, Error> {
-        let folder = ClusterFolder::create(agent.data_dir)?;
-        let Some((ca_pem, saved)) = folder.load() else {
-            return Self::join_first(agent, &folder).await.inspect_err(|_| folder.remove());
+        let directory = ClusterDirectory::create(agent.data_dir)?;
+        let Some((ca_pem, saved)) = directory.load() else {
+            return Self::join_first(agent, &directory).await.inspect_err(|_| directory.remove());
         };
-        let cluster = ClusterClient::known(agent.server, Some(folder.servers()), ca_pem)?;
+        let cluster = ClusterClient::known(agent.server, Some(directory.servers()), ca_pem)?;
         cluster.follow(&saved)?;
-        let joined = Self::resume(agent, agent.admission(cluster, &folder), saved).await?;
+        let joined = Self::resume(agent, agent.admission(cluster, &directory), saved).await?;
         joined.info.check_backend(agent.flannel_backend)?;
         Ok(joined)
     }
 
-    async fn join_first(agent: &Agent<'_>, folder: &ClusterFolder) -> Result<Self, Error> {
+    async fn join_first(agent: &Agent<'_>, directory: &ClusterDirectory) -> Result<Self, Error> {
         let token = (agent.read_token)().ok_or(Error::TokenNeeded)?;
-        let cluster = ClusterClient::find(agent.server, &token, Some(folder.servers())).await?;
+        let cluster = ClusterClient::find(agent.server, &token, Some(directory.servers())).await?;
         let response = checked(cluster.cluster_info().await?)?;
         response.cluster.check_backend(agent.flannel_backend)?;
         // Before the request: the key of an interrupted join must stay, because the cluster may know it already.
-        folder.save_authority(cluster.ca_pem())?;
-        folder.save(&response)?;
+        directory.save_authority(cluster.ca_pem())?;
+        directory.save(&response)?;
         cluster.follow(&response.cluster)?;
-        let admission = agent.admission(cluster, folder);
+        let admission = agent.admission(cluster, directory);
         let leaf = admission.request_certificate(&admission.cluster).await?;
         Self::new(admission, response.cluster, &leaf, true)
     }
@@ -96,7 +96,7 @@ impl JoinedNode {
         let Some(leaf) = admission.certificate.load()? else {
             // The first join was interrupted, or the node has another name now.
             let token = token.ok_or(Error::TokenNeeded)?;
-            let fits = admission.folder.history().fits(&token);
+            let fits = admission.directory.history().fits(&token);
             if !fits && !admission.cluster.current_authority().await.is_ok_and(|pem| token.trusts(&pem)) {
                 return Err(Error::Token(TokenProblem::NotThisMachine));
             }
@@ -133,7 +133,7 @@ impl JoinedNode {
     ) -> Result<Self, Error> {
         admission.cluster.follow(&response.cluster)?;
         // A full disk must not keep the node from starting.
-        match (admission.folder.save(&response), token) {
+        match (admission.directory.save(&response), token) {
             (Err(error), _) => tracing::warn!(error = error.to_string(), "cannot save the cluster info"),
             (Ok(()), Some(token)) => check_token(agent.server, &admission, &token).await?,
             (Ok(()), None) => {}
@@ -171,7 +171,7 @@ impl JoinedNode {
         Ok(servers)
     }
 
-    /// The authorities of other kubelets, and the identity that this node shows them. Both stay up to date.
+    /// The CAs of other kubelets, and the identity that this node shows them. Both stay up to date.
     pub fn peer_tls(&self) -> (pki::Roots, Identity) {
         (self.credentials.admission.cluster.roots(), self.credentials.own.clone())
     }
@@ -192,7 +192,7 @@ impl JoinedNode {
         let credentials = self.credentials.clone();
         let client = servers.client("kubelet");
         let certificate =
-            credentials.admission.folder.serving_certificate(&credentials.admission.certificate.node, ips);
+            credentials.admission.directory.serving_certificate(&credentials.admission.certificate.node, ips);
         let serving = serving_certificate::keep(certificate.clone(), &credentials, client.clone(), shutdown)?;
         let new_keys = NewKeys { client, credentials, serving: (certificate, serving.clone()) };
         let stop = shutdown.clone();
@@ -203,14 +203,14 @@ impl JoinedNode {
 
 /// Fails if `--server` and the token are for another cluster than the one that has accepted this node.
 async fn check_token(server: &str, admission: &Admission, token: &JoinToken) -> Result<(), Error> {
-    if admission.folder.history().fits(token) {
+    if admission.directory.history().fits(token) {
         return Ok(());
     }
     if let Ok(Ok(_)) = timeout(SERVERS_TIMEOUT, ClusterClient::find(server, &token.to_string(), None)).await {
         return Err(Error::Token(TokenProblem::NotThisMachine));
     }
     tracing::warn!(
-        "--token is for another cluster, or for authorities that were replaced; this node could not join again with it"
+        "--token is for another cluster, or for CAs that were replaced; this node could not join again with it"
     );
     Ok(())
 }

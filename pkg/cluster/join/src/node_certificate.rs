@@ -30,7 +30,7 @@ static SERVING_FAILURES: LazyLock<Gauge> =
 const DECISION_LIMIT: Duration = Duration::from_secs(60);
 const NODES: &[&str] = &["system:nodes"];
 
-/// A certificate of the node `node`, kept in `<file>.crt` and `<file>.key` in the folder `dir`.
+/// A certificate of the node `node`, kept in `<file>.crt` and `<file>.key` in the directory `dir`.
 ///
 /// The key never changes: the cluster knows the node by the key of its first certificate, whose hash is in the Secret
 /// `<node>.node-identity.coracle`. A token admits no other machine under that name. A separate password for each node
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn only_a_matching_certificate_is_loaded() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let kept = |node: &str, host: &str| NodeCertificate {
             dir: dir.path().to_owned(),
             file: "serving",
@@ -199,7 +199,7 @@ mod tests {
         let one = kept("n1", "n1");
         assert!(one.load().expect("nothing is no error").is_none());
         let key = one.key().expect("a key");
-        let ca = Authority::generate("ca").expect("an authority");
+        let ca = Authority::generate("ca").expect("a CA");
         let subject = pki::parse_csr(key.request("system:node:n1", NODES, &one.sans).expect("made").as_bytes());
         let pem = ca.sign_csr(one.signer, &subject.expect("read"), &["digital signature", "server auth"], None);
         durable::write_private(&one.path("crt"), pem.expect("signed").as_bytes()).expect("written");

@@ -8,7 +8,7 @@ use pki::{JoinToken, Pki};
 use storage::Storage;
 use tokio::time::{Instant, timeout};
 
-use crate::server_folder::ServerFolder;
+use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
 
 /// How long a new member may take to catch up.
@@ -24,7 +24,7 @@ pub type RequestMembership = Box<dyn Fn(MemberRequest) -> BoxFuture<'static, Res
 
 /// What the cluster gives a server that it admits.
 pub struct Admitted {
-    /// The certificate of the servers' authority, PEM.
+    /// The certificate of the servers' CA, PEM.
     pub ca_pem: String,
     pub keys: SharedKeys,
     pub request_membership: RequestMembership,
@@ -32,25 +32,25 @@ pub struct Admitted {
 
 /// A join in progress.
 pub struct JoiningServer {
-    folder: ServerFolder,
+    directory: ServerDirectory,
     request_membership: RequestMembership,
     /// Whether this resumes an interrupted join.
     resumed: bool,
 }
 
 impl JoiningServer {
-    /// Gets the cluster's keys from `request_keys` and writes them to `folder`, which must hold no data except that of
+    /// Gets the cluster's keys from `request_keys` and writes them to `directory`, which must hold no data except that of
     /// an interrupted join.
     pub async fn begin(
-        folder: ServerFolder,
+        directory: ServerDirectory,
         token: &str,
         request_keys: impl Future<Output = Result<Admitted, join::Error>>,
     ) -> Result<Self, StartError> {
-        if folder.path().exists() && !folder.is_joining() {
-            return Err(StartError::ForeignKeys(folder.path().to_owned()));
+        if directory.path().exists() && !directory.is_joining() {
+            return Err(StartError::ForeignKeys(directory.path().to_owned()));
         }
         let Admitted { ca_pem, keys, request_membership } = request_keys.await?;
-        let server = Self { resumed: folder.is_known_to(&ca_pem)?, folder, request_membership };
+        let server = Self { resumed: directory.is_known_to(&ca_pem)?, directory, request_membership };
         if server.resumed {
             tracing::info!("resuming an interrupted join");
         } else {
@@ -61,9 +61,9 @@ impl JoiningServer {
 
     fn write_keys(&self, ca_pem: &str, keys: &SharedKeys, token: &str) -> Result<(), StartError> {
         let secret = JoinToken::parse(token)?.secret;
-        self.folder.create(|folder| {
-            Pki::write_shared(&folder.join("tls"), &keys.files)?;
-            pki::join_token(&folder.join("token"), "server", ca_pem, Some(&secret))?;
+        self.directory.create(|directory| {
+            Pki::write_shared(&directory.join("tls"), &keys.files)?;
+            pki::join_token(&directory.join("token"), "server", ca_pem, Some(&secret))?;
             Ok(())
         })
     }
@@ -105,7 +105,7 @@ impl JoiningServer {
                 tracing::info!(error = error.to_string(), "the repeated request for membership failed");
             }
         }
-        Ok(self.folder.complete_join()?)
+        Ok(self.directory.complete_join()?)
     }
 
     /// Call this if the store cannot be opened. Nothing was asked of the cluster yet.
@@ -116,8 +116,8 @@ impl JoiningServer {
     }
 
     fn undo(&self) {
-        if let Err(error) = self.folder.clear() {
-            tracing::warn!(%error, folder = %self.folder.path().display(), "cannot remove the files of the failed join");
+        if let Err(error) = self.directory.clear() {
+            tracing::warn!(%error, directory = %self.directory.path().display(), "cannot remove the files of the failed join");
         }
     }
 }
@@ -128,7 +128,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_complete_keys_are_written_and_never_over_others() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let others = Pki::load_or_create(&dir.path().join("others"), &pki::Options::default()).expect("authorities");
         let begin = async |files: Vec<(String, String)>| {
             let admitted = Admitted {
@@ -136,7 +136,7 @@ mod tests {
                 keys: SharedKeys { files },
                 request_membership: Box::new(|_| Box::pin(async { Ok(()) })),
             };
-            JoiningServer::begin(ServerFolder::of(dir.path()), "secret", async { Ok(admitted) }).await.map(drop)
+            JoiningServer::begin(ServerDirectory::of(dir.path()), "secret", async { Ok(admitted) }).await.map(drop)
         };
         let server = dir.path().join("server");
         begin(Vec::new()).await.expect_err("keys are missing");
@@ -144,7 +144,7 @@ mod tests {
         begin(others.shared_files()).await.expect("joining");
         assert!(server.join("tls/peer-ca.key").exists() && server.join("token").exists());
         begin(others.shared_files()).await.expect("joining again");
-        ServerFolder::of(dir.path()).complete_join().expect("completed");
+        ServerDirectory::of(dir.path()).complete_join().expect("completed");
         let error = begin(Vec::new()).await.expect_err("it has joined").to_string();
         assert!(error.contains("holds keys of another cluster"), "{error}");
     }

@@ -9,12 +9,12 @@ mod joining_server;
 pub mod members;
 mod quorum;
 pub mod reset;
-mod server_folder;
+mod server_directory;
 mod start_error;
 
 pub use joining_server::{Admitted, JoiningServer, RequestMembership};
 pub use members::{Error, Members};
 pub use quorum::{removal, wait_for_others, wait_until_removed, warn_if_even};
 pub use raft::offline::owner as store_owner;
-pub use server_folder::ServerFolder;
+pub use server_directory::ServerDirectory;
 pub use start_error::StartError;

@@ -30,7 +30,7 @@ pub async fn wait_for_others(storage: &Storage) -> Result<(), StartError> {
         if storage.is_removed() {
             return Err(wait_until_removed(storage).await);
         }
-        tracing::warn!(%error, "still waiting for a majority of the servers");
+        tracing::warn!(%error, "still waiting for a quorum of the servers");
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use component_base::clock::{Clock as _, SystemClock};
 use join::protocol::{Lineage, SharedSettings, settings};
 use raft::offline::{self, Owner};
 
-use crate::server_folder::ServerFolder;
+use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
@@ -19,17 +19,17 @@ const LINEAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same with `--resync`, which does nothing without the answer. A server that was just restored may be busy.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Checks at a normal start what an earlier reset or restore has left in the data folder. `own` are this server's
+/// Checks at a normal start what an earlier reset or restore has left in the data directory. `own` are this server's
 /// settings.
 pub fn check_leftovers(data_dir: &Path, own: &SharedSettings) -> Result<(), StartError> {
     if let Some(new) = restore::half_done(data_dir) {
         return Err(StartError::InterruptedRestore(new));
     }
     check_settings(&data_dir.join("server").join(SETTINGS), own)?;
-    for folder in restore::left_over(data_dir) {
+    for directory in restore::left_over(data_dir) {
         tracing::info!(
-            folder = %folder.display(),
-            "keeping the keys and data from before a restore, reset or --resync; remove the folder if nobody needs it"
+            directory = %directory.display(),
+            "keeping the keys and data from before a restore, reset or --resync; remove the directory if nobody needs it"
         );
     }
     remove_file(&data_dir.join("server").join(RESET_FLAG))
@@ -77,7 +77,7 @@ pub async fn check_lineage(
     lineage: impl Future<Output = Result<Lineage, join::Error>>,
     missed_rotation: impl Future<Output = bool>,
 ) -> Result<(), StartError> {
-    if !ServerFolder::of(data_dir).has_joined() {
+    if !ServerDirectory::of(data_dir).has_joined() {
         return Ok(());
     }
     let Some(own) = offline::owner(&data_dir.join("server/db"))? else { return Ok(()) };
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn the_first_start_after_a_restore_needs_the_cluster_settings() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let file = dir.path().join(SETTINGS);
         let settings = |domain: &str| SharedSettings::from([("--cluster-domain".to_owned(), domain.to_owned())]);
         check_settings(&file, &settings("x.y")).expect("nothing was restored");

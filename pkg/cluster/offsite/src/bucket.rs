@@ -26,7 +26,7 @@ const RETRIES: usize = 4;
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     name: String,
-    folder: Path,
+    directory: Path,
     timeout: Duration,
     pub(crate) memory: Arc<Memory>,
 }
@@ -56,16 +56,16 @@ impl Bucket {
         if let Some(token) = &settings.session_token {
             builder = builder.with_token(token);
         }
-        let folder = Path::parse(&settings.folder).map_err(|error| wrong(&error))?;
-        Ok(Self::on(Arc::new(builder.build().map_err(|e| wrong(&e))?), &settings.bucket, folder, settings.timeout))
+        let directory = Path::parse(&settings.directory).map_err(|error| wrong(&error))?;
+        Ok(Self::on(Arc::new(builder.build().map_err(|e| wrong(&e))?), &settings.bucket, directory, settings.timeout))
     }
 
-    pub(crate) fn on(store: Arc<dyn ObjectStore>, name: &str, folder: Path, timeout: Duration) -> Self {
-        Self { store, name: name.to_owned(), folder, timeout, memory: Arc::default() }
+    pub(crate) fn on(store: Arc<dyn ObjectStore>, name: &str, directory: Path, timeout: Duration) -> Self {
+        Self { store, name: name.to_owned(), directory, timeout, memory: Arc::default() }
     }
 
     fn path(&self, name: &str) -> Path {
-        self.folder.parts().chain(Path::from(name).parts()).collect()
+        self.directory.parts().chain(Path::from(name).parts()).collect()
     }
 
     /// `s3://BUCKET/FOLDER/NAME`
@@ -85,7 +85,7 @@ impl Bucket {
     fn objects(&self, found: Vec<ObjectMeta>) -> Vec<Object> {
         let object = |meta: ObjectMeta| {
             let parts: Vec<_> =
-                meta.location.prefix_match(&self.folder)?.map(|part| part.as_ref().to_owned()).collect();
+                meta.location.prefix_match(&self.directory)?.map(|part| part.as_ref().to_owned()).collect();
             let modified = meta.last_modified.timestamp_millis();
             Some(Object { name: parts.join("/"), size: meta.size, etag: meta.e_tag, modified })
         };
@@ -96,12 +96,12 @@ impl Bucket {
 
     /// The objects in the bucket's folder itself, in order.
     pub(crate) async fn list(&self) -> Result<Vec<Object>, Error> {
-        Ok(self.objects(self.limited("", self.store.list_with_delimiter(Some(&self.folder))).await?.objects))
+        Ok(self.objects(self.limited("", self.store.list_with_delimiter(Some(&self.directory))).await?.objects))
     }
 
     /// All objects below a subfolder, in order.
-    pub(crate) async fn list_below(&self, folder: &str) -> Result<Vec<Object>, Error> {
-        Ok(self.objects(self.limited(folder, self.store.list(Some(&self.path(folder))).try_collect()).await?))
+    pub(crate) async fn list_below(&self, directory: &str) -> Result<Vec<Object>, Error> {
+        Ok(self.objects(self.limited(directory, self.store.list(Some(&self.path(directory))).try_collect()).await?))
     }
 
     /// The first bytes of an object, at most `limit`.

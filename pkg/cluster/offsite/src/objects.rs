@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use backup::folder::Listed;
+use backup::directory::Listed;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -25,8 +25,8 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    fn name_in(&self, folder: &str, cluster: u64, ending: &str) -> String {
-        format!("{folder}/{cluster:016x}/{:020}-{:020}-{}.{ending}", self.from, self.to, self.ended)
+    fn name_in(&self, directory: &str, cluster: u64, ending: &str) -> String {
+        format!("{directory}/{cluster:016x}/{:020}-{:020}-{}.{ending}", self.from, self.to, self.ended)
     }
 
     pub fn name(&self, cluster: u64) -> String {
@@ -38,13 +38,13 @@ impl Segment {
     }
 
     /// The cluster, the segment and the ending, if [`Self::name_in`] made this name.
-    fn parse<'a>(folder: &str, name: &'a str) -> Option<(u64, Self, &'a str)> {
-        let (cluster, file) = name.strip_prefix(folder)?.strip_prefix('/')?.split_once('/')?;
+    fn parse<'a>(directory: &str, name: &'a str) -> Option<(u64, Self, &'a str)> {
+        let (cluster, file) = name.strip_prefix(directory)?.strip_prefix('/')?.split_once('/')?;
         let cluster = u64::from_str_radix(cluster, 16).ok()?;
         let (span, ending) = file.split_once('.')?;
         let [from, to, ended] = span.split('-').collect::<Vec<_>>()[..] else { return None };
         let segment = Self { from: from.parse().ok()?, to: to.parse().ok()?, ended: ended.parse().ok()? };
-        (segment.name_in(folder, cluster, ending) == name).then_some((cluster, segment, ending))
+        (segment.name_in(directory, cluster, ending) == name).then_some((cluster, segment, ending))
     }
 }
 

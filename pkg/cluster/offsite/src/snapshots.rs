@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use backup::folder::{Listed, check_name, time_of};
+use backup::directory::{Listed, check_name, time_of};
 use backup::{Archive, Header};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Seek as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use backup::folder::{Listed, time_of};
+use backup::directory::{Listed, time_of};
 use backup::{Header, Lineage, SnapshotKeeper};
 
 use crate::keys::{self, Recipient};
@@ -40,10 +40,10 @@ impl Offsite {
         }
         let (name, is_there) = self.name_for(snapshot).await?;
         if !is_there {
-            let folder = keeper.folder().to_owned();
+            let directory = keeper.directory().to_owned();
             let local = snapshot.name.clone();
             let recipients = self.recipients.clone();
-            let encrypted = tokio::task::spawn_blocking(move || encrypt(&folder, &local, &recipients)).await??;
+            let encrypted = tokio::task::spawn_blocking(move || encrypt(&directory, &local, &recipients)).await??;
             let checksum = self.bucket.put_from(&format!("{name}.age"), tokio::fs::File::from_std(encrypted)).await?;
             let mut header = snapshot.header.clone();
             let late = snapshot.header.cluster != Some(lineage.cluster);
@@ -85,14 +85,14 @@ impl Offsite {
 }
 
 /// Returns a nameless file. The snapshot may have waited for long, so it is checked again.
-fn encrypt(folder: &Path, name: &str, recipients: &[Recipient]) -> Result<File, Error> {
-    let path = folder.join(name);
+fn encrypt(directory: &Path, name: &str, recipients: &[Recipient]) -> Result<File, Error> {
+    let path = directory.join(name);
     let mut plain = File::open(&path)?;
     let checked = backup::archive::check(BufReader::new(&plain), |_| Ok(()));
     checked.map_err(|why| backup::Error::Archive { path, why })?;
     plain.rewind()?;
     let copy = |output: &mut dyn io::Write| io::copy(&mut plain, output).map(drop);
-    let mut encrypted = keys::encrypt(recipients, tempfile::tempfile_in(folder)?, copy)?;
+    let mut encrypted = keys::encrypt(recipients, tempfile::tempfile_in(directory)?, copy)?;
     encrypted.rewind()?;
     Ok(encrypted)
 }

@@ -23,7 +23,8 @@ pub struct Inspection {
     /// A new key is known, but does not encrypt yet.
     pub has_next_key: bool,
     /// Earlier stores, which a restore or reset has moved aside. Nothing changes them.
-    pub old_folders: Vec<PathBuf>,
+    #[serde(rename = "oldFolders")]
+    pub old_directories: Vec<PathBuf>,
 }
 
 impl Inspection {
@@ -33,7 +34,7 @@ impl Inspection {
         let mut found = Self {
             previous_keys: keys.previous_secrets_keys(),
             has_next_key: keys.has_next_secrets_key(),
-            old_folders: backup::restore::left_over(data_dir),
+            old_directories: backup::restore::left_over(data_dir),
             ..Self::default()
         };
         let Some((current, _)) = keys.secrets_key() else { return Ok(found) };

@@ -1,4 +1,4 @@
-//! Replaces the certificates, authorities and keys of a running cluster.
+//! Replaces the certificates, CAs and keys of a running cluster.
 //!
 //! The server that gets the command leads it: it takes all servers through the steps of a [`pki::KeySet`], and asks the
 //! agents to follow. Keys travel over the servers' own connections and never through the store, or an old key and a copy
@@ -31,7 +31,7 @@ use steps::Run;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "operation", rename_all = "kebab-case")]
 pub enum Operation {
-    /// New certificates for servers and agents, from the same authorities.
+    /// New certificates for servers and agents, from the same CAs.
     RotateCertificates,
     /// With `force`, agents that do not follow lose their access.
     RotateAuthorities {

@@ -49,7 +49,7 @@ pub(crate) enum Message {
 pub struct ServerReport {
     pub generation: u64,
     pub certificates: Vec<Certificate>,
-    /// A replacement of the authorities has begun, but not finished.
+    /// A replacement of the CAs has begun, but not finished.
     pub is_replacing_authorities: bool,
     pub has_previous_service_keys: bool,
     /// The ID of the key that encrypts Secrets.

@@ -91,13 +91,13 @@ fn leftovers(name: &str, server: &ServerReport) -> Vec<String> {
             "{name} still has the earlier key {id}, which no Secret needs. `coracle secrets-encrypt enable` removes it."
         )
     });
-    let folders = found.old_folders.iter().map(|folder| {
+    let directories = found.old_directories.iter().map(|directory| {
         format!(
             "{name} has an earlier store in {}, which was not checked. Delete it if you do not need it.",
-            folder.display()
+            directory.display()
         )
     });
-    key.into_iter().chain(folders).collect()
+    key.into_iter().chain(directories).collect()
 }
 
 #[cfg(test)]
@@ -141,12 +141,12 @@ mod tests {
     }
 
     #[test]
-    fn an_unused_key_and_an_old_folder_are_mentioned() {
+    fn an_unused_key_and_an_old_directory_are_mentioned() {
         assert_eq!(beside_a_clean_one(Ok(clean())).notes, ["All Secrets are encrypted."]);
         let previous_keys = vec!["old".to_owned()];
-        let old_folders = vec!["/data/server-old-1".into()];
+        let old_directories = vec!["/data/server-old-1".into()];
         let Finding { notes, problems } =
-            beside_a_clean_one(Ok(inspected(Inspection { previous_keys, old_folders, ..Inspection::default() })));
+            beside_a_clean_one(Ok(inspected(Inspection { previous_keys, old_directories, ..Inspection::default() })));
         assert!(problems.is_empty(), "{problems:?}");
         assert!(notes[1].contains("earlier key old") && notes[2].contains("/data/server-old-1"), "{notes:?}");
     }

@@ -9,7 +9,7 @@ use crate::{Error, Operation, agents};
 
 const RETRY: &str = "they follow by themselves when they return";
 const RETRY_OR_FORCE: &str =
-    "the old authorities are still trusted. Run the command again when these nodes are back, or with --force";
+    "the old CAs are still trusted. Run the command again when these nodes are back, or with --force";
 /// How often Secrets are encrypted and erased, if an election interrupts that or a late write leaves something behind.
 const ROUNDS: usize = 3;
 
@@ -61,7 +61,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Has the agents take the current authorities and get new certificates. Without a `remedy`, some may stay behind.
+    /// Has the agents take the current CAs and get new certificates. Without a `remedy`, some may stay behind.
     async fn move_agents(&self, text: &str, remedy: Option<&'static str>) -> Result<(), Error> {
         let servers: Vec<String> = self.server.members().await.into_iter().map(|member| member.name).collect();
         match (agents::follow(&self.admin, self.keys.generation(), &servers).await?, remedy) {
@@ -100,14 +100,14 @@ impl<'a> Run<'a> {
     async fn rotate_authorities(&mut self, force: bool) -> Result<(), Error> {
         if !self.keys.has_previous_authorities() {
             if !self.keys.has_next_authorities() {
-                self.step("all servers trust the new authorities", KeySet::prepare_authorities).await?;
+                self.step("all servers trust the new CAs", KeySet::prepare_authorities).await?;
             }
-            self.step("the new authorities sign, and the servers have new certificates", KeySet::switch_authorities)
+            self.step("the new CAs sign, and the servers have new certificates", KeySet::switch_authorities)
                 .await?;
         }
         self.move_agents("the agents have new certificates", (!force).then_some(RETRY_OR_FORCE)).await?;
-        self.step("the servers no longer trust the old authorities", KeySet::retire_authorities).await?;
-        self.move_agents("the agents no longer trust the old authorities", (!force).then_some(RETRY)).await
+        self.step("the servers no longer trust the old CAs", KeySet::retire_authorities).await?;
+        self.move_agents("the agents no longer trust the old CAs", (!force).then_some(RETRY)).await
     }
 
     async fn enable_encryption(&mut self) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Finds and reads the files of the manifests folder.
+//! Finds and reads the files of the manifests directory.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -9,24 +9,24 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 /// Also ends circles of symbolic links.
 const DEPTH_MAX: usize = 8;
 
-/// A folder's content, in the order of the names.
+/// A directory's content, in the order of the names.
 #[derive(Debug, Default)]
 pub struct Listing {
-    /// With the folder itself.
-    pub folders: Vec<PathBuf>,
+    /// With the directory itself.
+    pub directories: Vec<PathBuf>,
     pub files: Vec<PathBuf>,
 }
 
 /// Leaves out hidden entries, and a file `NAME` beside which there is a `NAME.skip`.
-pub fn list(folder: &Path) -> Listing {
+pub fn list(directory: &Path) -> Listing {
     let mut listing = Listing::default();
-    add(&mut listing, folder, 0);
+    add(&mut listing, directory, 0);
     listing
 }
 
-fn add(listing: &mut Listing, folder: &Path, depth: usize) {
-    listing.folders.push(folder.to_owned());
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn add(listing: &mut Listing, directory: &Path, depth: usize) {
+    listing.directories.push(directory.to_owned());
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
     let mut paths: Vec<PathBuf> = visible.map(|entry| entry.path()).collect();
     paths.sort();
@@ -56,12 +56,12 @@ mod tests {
 
     #[test]
     fn manifests_are_found_in_order_and_can_be_skipped() {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::create_dir(folder.path().join("b")).expect("made");
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::create_dir(directory.path().join("b")).expect("made");
         for name in ["c.json", "a.yaml", "b/x.yml", ".a.yaml.swp", ".hidden.yaml", "notes.txt", "d.yaml", "d.yaml.skip"]
         {
-            fs::write(folder.path().join(name), "").expect("written");
+            fs::write(directory.path().join(name), "").expect("written");
         }
-        assert_eq!(list(folder.path()).files, ["a.yaml", "b/x.yml", "c.json"].map(|name| folder.path().join(name)));
+        assert_eq!(list(directory.path()).files, ["a.yaml", "b/x.yml", "c.json"].map(|name| directory.path().join(name)));
     }
 }

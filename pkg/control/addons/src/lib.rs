@@ -1,4 +1,4 @@
-//! Objects that servers add to their cluster: those in the [`manifests`] folder, [`runtime_classes`] for the runtimes
+//! Objects that servers add to their cluster: those in the [`manifests`] directory, [`runtime_classes`] for the runtimes
 //! that nodes have, and [`metrics_services`] for monitoring.
 //!
 //! It uses the API only through the client.

@@ -1,4 +1,4 @@
-//! Applies the files of a folder at the start and when they change, like `kubectl apply --server-side`. It never deletes
+//! Applies the files of a directory at the start and when they change, like `kubectl apply --server-side`. It never deletes
 //! an object. A file that fails is tried again, because it may need a definition or a webhook from another.
 
 use std::collections::HashMap;
@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use crate::files;
 
 const MANAGER: &str = "coracle-manifests";
-/// Editors and copies change a folder in several steps.
+/// Editors and copies change a directory in several steps.
 const SETTLE: Duration = Duration::from_millis(200);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -27,8 +27,8 @@ const PROBLEMS_SHOWN: usize = 5;
 
 #[derive(Clone)]
 pub struct Config {
-    pub folder: PathBuf,
-    /// May do everything, as the owner of that folder can.
+    pub directory: PathBuf,
+    /// May do everything, as the owner of that directory can.
     pub client: Client,
     pub recorder: Recorder,
 }
@@ -54,16 +54,16 @@ struct Attempt {
     problem: Option<String>,
 }
 
-/// Runs until it is dropped, or until the folder cannot be watched.
+/// Runs until it is dropped, or until the directory cannot be watched.
 pub async fn run(config: Config) -> io::Result<()> {
     let mut attempts = HashMap::<PathBuf, Attempt>::new();
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
     loop {
-        std::fs::create_dir_all(&config.folder)?;
-        let watcher = PathWatcher::new(files::list(&config.folder).folders)?;
+        std::fs::create_dir_all(&config.directory)?;
+        let watcher = PathWatcher::new(files::list(&config.directory).directories)?;
         // Listed again, so that no file arrives unseen between the listing and the watch.
         let mut before = std::mem::take(&mut attempts);
-        for file in files::list(&config.folder).files {
+        for file in files::list(&config.directory).files {
             let attempt = attempt(&config, &file, before.remove(&file)).await;
             attempts.insert(file, attempt);
         }
@@ -90,7 +90,7 @@ async fn attempt(config: &Config, file: &Path, last: Option<Attempt>) -> Attempt
         Ok(bytes) => apply_file(&config.client, &bytes).await.err(),
         Err(error) => Some(error.to_string()),
     };
-    let name = file.strip_prefix(&config.folder).unwrap_or(file).display().to_string();
+    let name = file.strip_prefix(&config.directory).unwrap_or(file).display().to_string();
     match &problem {
         None => {
             config.recorder.event(&reference(&name), EventType::Normal, "AppliedManifest", &format!("Applied {name}"))

@@ -6,7 +6,7 @@ use client::{Client, Informers, Scope, raw};
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use serde_json::{Value, json};
 
-const FOLDER: &str = "/api/v1/namespaces/kube-system";
+const DIRECTORY: &str = "/api/v1/namespaces/kube-system";
 const PORT_NAME: &str = "https-metrics";
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 const RETRY: Duration = Duration::from_secs(5);
@@ -81,11 +81,11 @@ impl Observed {
             ("services", &self.service, service, "/spec/ports/0/port"),
             ("endpoints", &self.endpoints, endpoints, "/subsets"),
         ] {
-            let path = format!("{FOLDER}/{plural}/{name}");
+            let path = format!("{DIRECTORY}/{plural}/{name}");
             writes.extend(match (observed.is_null(), port) {
                 (true, None) => None,
                 (false, None) => Some(("DELETE", path, json!({}))),
-                (true, Some(_)) => Some(("POST", format!("{FOLDER}/{plural}"), wanted)),
+                (true, Some(_)) => Some(("POST", format!("{DIRECTORY}/{plural}"), wanted)),
                 (false, Some(_)) => (observed.pointer(part) != wanted.pointer(part)).then_some(("PUT", path, wanted)),
             });
         }

@@ -34,7 +34,7 @@ impl Forecast for Events {
                 crate::read::Error::List { cause, .. } => controller::Error::Client(cause),
                 crate::read::Error::Decode { cause, .. } => controller::Error::Serde(cause),
             })?;
-            // The servers answer, so they have a majority and need not be listed.
+            // The servers answer, so they have a quorum and need not be listed.
             let work = move || waiting_pods(&predict(&snapshot, &settings, &[], &*quota_usage));
             tokio::task::spawn_blocking(work).await.map_err(|error| controller::Error::Task(error.to_string()))
         })

@@ -42,7 +42,7 @@ pub enum NoSpare {
     Quota(String),
     /// No node takes the spare while the old pod counts; with the scheduler's reasons.
     Placement(String),
-    /// It writes to this folder of its node.
+    /// It writes to this directory of its node.
     HostPath(String),
     /// It asks for a permit, but has none, for this reason.
     PermitRefused(permit::Refusal),
@@ -50,7 +50,7 @@ pub enum NoSpare {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    NoMajority,
+    NoQuorum,
     /// The pod is on another node, which cannot renew its permit.
     PermitEnds,
     BarePod,
@@ -182,9 +182,9 @@ impl Obstacle {
     fn explain(&self, node: &str) -> Explanation {
         const MORE_SERVERS: &str = "run three voting servers, and repair those that are down";
         match self {
-            Self::NoMajority => explained("NoMajority", "no majority of the servers is left to move it", MORE_SERVERS),
+            Self::NoQuorum => explained("NoMajority", "no quorum of the servers is left to move it", MORE_SERVERS),
             Self::PermitEnds => {
-                explained("NoMajority", "no majority of the servers is left to renew its permit", MORE_SERVERS)
+                explained("NoMajority", "no quorum of the servers is left to renew its permit", MORE_SERVERS)
             }
             Self::BarePod => {
                 explained("BarePod", "no controller replaces it", "run it in a Deployment or a StatefulSet")

@@ -50,7 +50,7 @@ pub fn predict(snapshot: &Snapshot, settings: &Settings, servers: &[Server], usa
         let mut lost = lost_pods(snapshot, &pods, node, &mut placement);
         let ends_majority = ends_majority(servers, node);
         let fates = if ends_majority {
-            moves::without_majority(snapshot, &mut lost, node)
+            moves::without_quorum(snapshot, &mut lost, node)
         } else {
             Moves::new(snapshot, settings, usage, node, &mut placement).play(&lost)
         };

@@ -24,7 +24,7 @@ pub struct Server {
     pub reachable: bool,
 }
 
-/// Whether the loss of this machine leaves the servers without a majority.
+/// Whether the loss of this machine leaves the servers without a quorum.
 pub fn ends_majority(servers: &[Server], lost: &str) -> bool {
     let voters = || servers.iter().filter(|server| server.voter);
     let left = voters().filter(|server| server.reachable && server.name != lost).count();

@@ -24,10 +24,10 @@ fn outcome(verdict: &Verdict) -> String {
 }
 
 fn write_node(f: &mut fmt::Formatter<'_>, node: &NodeReport) -> fmt::Result {
-    let majority = if node.ends_majority { ", the servers have no majority" } else { "" };
+    let quorum = if node.ends_majority { ", the servers have no quorum" } else { "" };
     match node.lost_already {
-        true => writeln!(f, "{} is lost{majority}:", node.name)?,
-        false => writeln!(f, "If {} is lost{majority}:", node.name)?,
+        true => writeln!(f, "{} is lost{quorum}:", node.name)?,
+        false => writeln!(f, "If {} is lost{quorum}:", node.name)?,
     }
     if node.workloads.is_empty() {
         return writeln!(f, "  No workload is affected.");

@@ -42,7 +42,7 @@ fn owned_by(kind: &str, name: &str) -> Value {
 }
 
 impl Cluster {
-    /// Ready nodes with two processors each. The last one is a server.
+    /// Ready nodes with two CPUs each. The last one is a server.
     fn of(nodes: &[&str]) -> Self {
         let settings = Settings {
             node_grace_seconds: 50,

@@ -192,6 +192,6 @@ mod tests {
         );
         assert!(fill(json!(data)).is_none());
         let old = fill(json!({ "token": text("mine"), "namespace": text("ns"), "ca.crt": text("old") })).unwrap();
-        assert_eq!(old.data.unwrap()["token"], text("mine"), "the token stays; the authority is updated");
+        assert_eq!(old.data.unwrap()["token"], text("mine"), "the token stays; the CA is updated");
     }
 }

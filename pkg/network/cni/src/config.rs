@@ -30,7 +30,7 @@ pub struct NetworkConfig {
     /// The node's own pod range, or two with a comma.
     #[serde(default, deserialize_with = "ranges")]
     pub subnet: Option<PerFamily<IpNet>>,
-    /// The folder of the address reservations.
+    /// The directory of the address reservations.
     #[serde(default)]
     pub data_dir: Option<PathBuf>,
     #[serde(default)]

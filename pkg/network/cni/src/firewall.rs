@@ -15,7 +15,7 @@ use ipnet::IpNet;
 
 pub use iptables::is_legacy_in_use;
 
-/// The file in the data folder that records the ranges added to firewalld, one per line, for `coracle-killall`.
+/// The file in the data directory that records the ranges added to firewalld, one per line, for `coracle-killall`.
 const NOTE: &str = "firewalld";
 /// The obstacles that the log has named. The lock also keeps two callers from inserting the same rule.
 static LOGGED: Mutex<Vec<Obstacle>> = Mutex::new(Vec::new());

@@ -20,7 +20,7 @@ use crate::{Error, bridge, firewall, flows, hostports, plugin, ruleset, sysctl};
 pub const PLUGIN: &str = "coracle-cni";
 /// Runtimes before containerd 2.0 run a plugin of this name for every pod.
 const LOOPBACK: &str = "loopback";
-/// The name of our configuration file in the runtime's folder.
+/// The name of our configuration file in the runtime's directory.
 pub const CONFLIST: &str = "10-coracle.conflist";
 /// Links with a smaller MTU have no IPv6.
 const IPV6_MTU: u32 = 1280;
@@ -28,11 +28,11 @@ const IPV6_MTU: u32 = 1280;
 /// The settings of a node's network.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The runtime's folder of plugins.
+    /// The runtime's directory of plugins.
     pub bin_dir: PathBuf,
-    /// The runtime's folder of network configurations.
+    /// The runtime's directory of network configurations.
     pub conf_dir: PathBuf,
-    /// The folder of the address reservations: `<data-dir>/agent/cni`.
+    /// The directory of the address reservations: `<data-dir>/agent/cni`.
     pub data_dir: PathBuf,
     /// The node's own pod ranges.
     pub pod_cidrs: PerFamily<IpNet>,
@@ -142,7 +142,7 @@ fn tables(options: &Options) -> Result<String, Error> {
     options.pod_cidrs.iter().map(table).collect()
 }
 
-/// The runtime uses the first configuration by name, which may be a foreign one if the folder is shared.
+/// The runtime uses the first configuration by name, which may be a foreign one if the directory is shared.
 fn warn_of_others(conf_dir: &Path) {
     let files = fs::read_dir(conf_dir).into_iter().flatten().flatten().map(|file| file.file_name());
     if let Some(first) = first_before_ours(files.filter_map(|name| name.into_string().ok())) {
@@ -159,7 +159,7 @@ fn first_before_ours(names: impl Iterator<Item = String>) -> Option<String> {
     names.filter(|name| is_read(name) && name.as_str() < CONFLIST).min()
 }
 
-/// Lists the files outside of the data folder, one path per line, for `coracle-uninstall`.
+/// Lists the files outside of the data directory, one path per line, for `coracle-uninstall`.
 fn note_installed(options: &Options) -> Result<(), Error> {
     let links = [PLUGIN, LOOPBACK].map(|name| options.bin_dir.join(name));
     let ours = links.into_iter().filter(|link| link.is_symlink()).chain([options.conf_dir.join(CONFLIST)]);
@@ -251,7 +251,7 @@ fn write_conflist(options: &Options) -> Result<(), Error> {
     let chained = current["plugins"].as_array().into_iter().flatten().filter(|plugin| plugin["type"] != PLUGIN);
     let plugins: Vec<_> = std::iter::once(conflist_plugin(options)).chain(chained.cloned()).collect();
     let list = json!({ "cniVersion": "1.0.0", "name": "coracle", "plugins": plugins });
-    // Leaves an unchanged file alone, because the runtime watches the folder.
+    // Leaves an unchanged file alone, because the runtime watches the directory.
     if current == list {
         return Ok(());
     }
@@ -273,8 +273,8 @@ mod tests {
 
     #[test]
     fn chained_plugins_stay_when_the_configuration_changes() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().to_owned();
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().to_owned();
         let range = "10.42.0.0/24".parse().expect("a range");
         let file = path.join(CONFLIST);
         let options = Options {

@@ -1,7 +1,7 @@
 //! Host-local address management: one file per address, named after it, with the container id and the interface. The
 //! work depends on the number of reservations, not on the size of the ranges.
 //!
-//! A lock on the folder guards all changes, so any number of plugin processes may run at once. Reservations from before
+//! A lock on the directory guards all changes, so any number of plugin processes may run at once. Reservations from before
 //! a reboot are void, because no network namespace survives one. But each pod gets its former address again: without
 //! an API server, the Services, names and policies of all nodes know only that one.
 

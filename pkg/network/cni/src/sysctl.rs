@@ -109,6 +109,6 @@ pub fn prepare_pod(interface: &str, family: Family) -> Result<(), Error> {
     }
 }
 
-fn set_all(folder: &str, settings: &[(&str, &str)]) -> Result<(), Error> {
-    settings.iter().try_for_each(|(name, value)| set(&format!("{folder}/{name}"), value))
+fn set_all(directory: &str, settings: &[(&str, &str)]) -> Result<(), Error> {
+    settings.iter().try_for_each(|(name, value)| set(&format!("{directory}/{name}"), value))
 }

@@ -11,7 +11,7 @@ use sha_crypt::{PasswordVerifier as _, ShaCrypt};
 use subtle::ConstantTimeEq as _;
 use tokio::sync::Semaphore;
 
-/// Hashes are slow on purpose, so guesses must not get more than one processor.
+/// Hashes are slow on purpose, so guesses must not get more than one CPU.
 static HASHING: Semaphore = Semaphore::const_new(1);
 /// The highest costs, at which a check takes about a second.
 const BCRYPT_COST_MAX: u32 = 14;

@@ -1,4 +1,4 @@
-//! The pace of the gateway's writes. Every server writes the same objects, and none may need a majority to serve.
+//! The pace of the gateway's writes. Every server writes the same objects, and none may need a quorum to serve.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! How a server's links to the other servers compare, which decides who should lead and have the virtual addresses.
 //!
-//! A server cannot tell its own bad cable from loss on every link, but one with clean links to a majority can. So roles
+//! A server cannot tell its own bad cable from loss on every link, but one with clean links to a quorum can. So roles
 //! move only from a lossy server to a sound one. If all links are bad, nobody is sound; if only the link between two
 //! servers is, nobody is lossy. No role ever moves back by itself.
 
@@ -19,12 +19,12 @@ pub type OtherServers = BTreeMap<u64, IpAddr>;
 /// A greater one is better.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Standing {
-    /// Its way to every majority loses packets.
+    /// Its way to every quorum loses packets.
     Lossy,
     /// No link is in doubt, or it is too early to say.
     #[default]
     Unproven,
-    /// Its links to a majority have just been tested, and are clean.
+    /// Its links to a quorum have just been tested, and are clean.
     Sound,
 }
 
@@ -42,7 +42,7 @@ fn judge(meter: &Meter, others: &OtherServers) -> Judgement {
     let those = |holds: fn(Link) -> bool| -> BTreeSet<u64> {
         others.iter().filter(|(_, address)| holds(meter.link(**address))).map(|(id, _)| *id).collect()
     };
-    // With this server, so many others are a majority.
+    // With this server, so many others are a quorum.
     let needed = others.len().div_ceil(2);
     let losing = those(|link| link.is_lossy() && link.is_troubled());
     if needed > 0 && those(Link::is_proven).len() >= needed {

@@ -1,7 +1,7 @@
 //! Which server has the addresses. Without I/O.
 //!
 //! The holder keeps them as long as the others hear it, unless it stops, another server stays fitter, or it loses
-//! packets while another server is sound. No majority is needed:
+//! packets while another server is sound. No quorum is needed:
 //! each side of a partition has a holder, and the one with fewer followers yields when they meet again.
 
 use std::collections::BTreeMap;

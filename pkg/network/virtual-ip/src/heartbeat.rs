@@ -17,7 +17,7 @@ const NOBODY: Mac = Mac([0; 6]);
 pub struct Fitness {
     /// Its gateway has its routes.
     pub has_routes: bool,
-    /// Its API server is ready, which needs a majority.
+    /// Its API server is ready, which needs a quorum.
     pub has_api: bool,
     /// It stops, and only finishes the connections that it has.
     pub is_leaving: bool,

@@ -291,8 +291,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_socket_is_unavailable() {
-        let folder = std::env::temp_dir().join("coracle-no-such-folder").join("x.sock");
-        let remote = Remote::new(&folder.display().to_string()).expect("a well-formed endpoint");
+        let directory = std::env::temp_dir().join("coracle-no-such-folder").join("x.sock");
+        let remote = Remote::new(&directory.display().to_string()).expect("a well-formed endpoint");
         assert!(matches!(remote.version().await, Err(Error::Unavailable(_))));
     }
 }

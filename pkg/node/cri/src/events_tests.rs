@@ -102,7 +102,7 @@ fn respond(frames: impl futures::Stream<Item = Frame<Bytes>> + Send + Sync + 'st
 
 #[tokio::test]
 async fn what_happens_after_the_answer_is_told() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let exit = wire::TaskExit { container_id: "c".into(), id: "c".into(), ..Default::default() };
     let of_containerd = envelope("/tasks/exit", exit.encode_to_vec()).encode_to_vec();
     let of_cri = v1::ContainerEventResponse {
@@ -111,7 +111,7 @@ async fn what_happens_after_the_answer_is_told() {
         ..Default::default()
     };
     for (is_containerd, message) in [(true, of_containerd), (false, of_cri.encode_to_vec())] {
-        let socket = folder.path().join(format!("{is_containerd}.sock"));
+        let socket = directory.path().join(format!("{is_containerd}.sock"));
         let runtime = Runtime::start(&socket, is_containerd);
         let remote = Remote::new(&socket.display().to_string()).expect("an endpoint");
         let told = async {

@@ -39,7 +39,7 @@ impl Remote {
 /// Parses the JSON in which containerd reports the configuration of its CRI plugin.
 fn of_containerd(text: &str) -> Setup {
     let config: Value = serde_json::from_str(text).unwrap_or_default();
-    let folder = |value: &Value| value.as_str().filter(|text| text.starts_with('/')).map(PathBuf::from);
+    let directory = |value: &Value| value.as_str().filter(|text| text.starts_with('/')).map(PathBuf::from);
     let containerd = &config["containerd"];
     let default = containerd["defaultRuntimeName"].as_str().unwrap_or("runc");
     let runtime = &containerd["runtimes"][default];
@@ -47,9 +47,9 @@ fn of_containerd(text: &str) -> Setup {
     let systemd = runtime.is_object().then(|| runtime["options"]["SystemdCgroup"].as_bool().unwrap_or(false));
     Setup {
         systemd_cgroups: systemd,
-        // Later versions have a list of folders.
-        cni_bin_dir: folder(&config["cni"]["binDirs"][0]).or_else(|| folder(&config["cni"]["binDir"])),
-        cni_conf_dir: folder(&config["cni"]["confDir"]),
+        // Later versions have a list of directories.
+        cni_bin_dir: directory(&config["cni"]["binDirs"][0]).or_else(|| directory(&config["cni"]["binDir"])),
+        cni_conf_dir: directory(&config["cni"]["confDir"]),
     }
 }
 

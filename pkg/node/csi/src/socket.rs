@@ -43,9 +43,9 @@ pub async fn call<T>(
 mod tests {
     #[tokio::test]
     async fn a_socket_may_have_a_long_path() {
-        let folder = tempfile::tempdir().unwrap();
-        let short = folder.path().join("s");
-        let long = folder.path().join("s".repeat(200));
+        let directory = tempfile::tempdir().unwrap();
+        let short = directory.path().join("s");
+        let long = directory.path().join("s".repeat(200));
         let _listener = tokio::net::UnixListener::bind(&short).unwrap();
         std::fs::rename(short, &long).unwrap();
         super::open(&long).await.unwrap();

@@ -19,7 +19,7 @@ use tower::Service;
 
 /// The only version of the protocol.
 pub const VERSION: &str = "v1beta1";
-/// The kubelet's socket in the folder of plugins.
+/// The kubelet's socket in the directory of plugins.
 pub const KUBELET_SOCKET: &str = "kubelet.sock";
 /// The health of a device that can be used.
 pub const HEALTHY: &str = "Healthy";

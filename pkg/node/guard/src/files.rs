@@ -1,4 +1,4 @@
-//! The guard's folder, which does not outlive a reboot.
+//! The guard's directory, which does not outlive a reboot.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,9 +22,9 @@ const PODS: &str = "pods.json";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub node: String,
-    /// One server, as `host:port`. The others are in [`Folder::servers`].
+    /// One server, as `host:port`. The others are in [`Directory::servers`].
     pub server: String,
-    /// The servers' authorities, PEM.
+    /// The servers' CAs, PEM.
     pub authorities: String,
     /// The files of a client certificate that may read the Node.
     pub certificate: PathBuf,
@@ -55,9 +55,9 @@ pub(crate) struct Covered {
 }
 
 #[derive(Clone, Debug)]
-pub struct Folder(pub PathBuf);
+pub struct Directory(pub PathBuf);
 
-impl Folder {
+impl Directory {
     /// The list of servers, in the form of `client::Servers`.
     pub fn servers(&self) -> PathBuf {
         self.0.join("servers.json")
@@ -79,7 +79,7 @@ impl Folder {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
         match self.read::<Saved>(PODS) {
             Ok(saved) if saved.boot == boot => Ok(saved),
-            // A folder on a disk may have half a file after a power cut.
+            // A directory on a disk may have half a file after a power cut.
             Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => Err(error),
             _ => Ok(Saved { boot, ..Saved::default() }),
         }
@@ -89,7 +89,7 @@ impl Folder {
         self.write(PODS, saved)
     }
 
-    /// Kills the guard that uses this folder, if there is one. The result keeps the folder for this process.
+    /// Kills the guard that uses this directory, if there is one. The result keeps the directory for this process.
     pub(crate) fn take_over(&self) -> io::Result<File> {
         let mut lock = File::options().create(true).truncate(false).write(true).open(self.0.join("lock"))?;
         if let Some(pid) = fcntl_getlk(&lock, &Flock::from(FlockType::WriteLock))?.and_then(|held| held.pid) {
@@ -122,11 +122,11 @@ mod tests {
     #[test]
     fn what_a_guard_saved_counts_until_a_reboot() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder(dir.path().to_owned());
-        let saved = Saved { uses_watchdog: true, ..folder.load().unwrap() };
-        folder.save(&saved).unwrap();
-        assert_eq!(folder.load().unwrap(), saved);
-        folder.save(&Saved { boot: "earlier".into(), ..saved }).unwrap();
-        assert!(!folder.load().unwrap().uses_watchdog);
+        let directory = Directory(dir.path().to_owned());
+        let saved = Saved { uses_watchdog: true, ..directory.load().unwrap() };
+        directory.save(&saved).unwrap();
+        assert_eq!(directory.load().unwrap(), saved);
+        directory.save(&Saved { boot: "earlier".into(), ..saved }).unwrap();
+        assert!(!directory.load().unwrap().uses_watchdog);
     }
 }

@@ -16,7 +16,7 @@ mod reader;
 mod supervisor;
 mod watchdog;
 
-pub use files::{Folder, Settings};
+pub use files::{Directory, Settings};
 pub use messages::{Answer, Order, Request, Status};
 pub use mounts::flush;
 pub use supervisor::{Supervisor, Unavailable};

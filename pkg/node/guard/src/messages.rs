@@ -16,9 +16,9 @@ pub struct Order {
     pub means: Means,
     /// Whether rules in the pod's network namespace see its packets.
     pub has_own_network: bool,
-    /// The folders of the pod's control group.
+    /// The directories of the pod's control group.
     pub groups: Vec<PathBuf>,
-    /// The folders with the pod's mounts, and with the links to its block devices.
+    /// The directories with the pod's mounts, and with the links to its block devices.
     pub volumes: PathBuf,
     pub devices: PathBuf,
 }

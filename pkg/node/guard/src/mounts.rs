@@ -28,16 +28,16 @@ pub fn table() -> io::Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned())
 }
 
-/// The writable mounts below the folder `volumes`.
+/// The writable mounts below the directory `volumes`.
 fn of_pod<'t>(table: &'t str, volumes: &Path) -> Vec<Mount<'t>> {
     mounts(table).filter(|mount| mount.is_writable && mount.kind != "tmpfs" && mount.at.starts_with(volumes)).collect()
 }
 
-/// Waits until the file systems below the folder have written their pages. An unmount does not wait if another mount
+/// Waits until the file systems below the directory have written their pages. An unmount does not wait if another mount
 /// namespace has a copy. It blocks for as long as the storage is silent, so the guard itself never calls it.
 pub fn flush(volumes: &Path) -> io::Result<()> {
     for mount in of_pod(&table()?, volumes) {
-        // After an error, the kernel has dropped the pages. A folder that root may not open is left to the unmount.
+        // After an error, the kernel has dropped the pages. A directory that root may not open is left to the unmount.
         let _ = std::fs::File::open(mount.at).map(rustix::fs::syncfs);
     }
     Ok(())
@@ -49,7 +49,7 @@ pub fn flush(volumes: &Path) -> io::Result<()> {
 pub struct FileSystems(BTreeSet<(String, String)>);
 
 impl FileSystems {
-    /// Adds those below the folder `volumes`, and forgets those that are mounted nowhere. `table` is the kernel's
+    /// Adds those below the directory `volumes`, and forgets those that are mounted nowhere. `table` is the kernel's
     /// `mountinfo`. Returns whether anything is still mounted.
     pub fn observe(&mut self, table: &str, volumes: &Path) -> bool {
         let name = |mount: &Mount<'_>| (mount.device.to_owned(), mount.kind.to_owned());
@@ -64,9 +64,9 @@ impl FileSystems {
     }
 }
 
-/// Whether the folder with one folder for each kind of volume still has a block device.
+/// Whether the directory with one directory for each kind of volume still has a block device.
 pub fn has_devices(devices: &Path) -> bool {
-    let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let entries = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries(devices).any(|kind| entries(&kind.path()).next().is_some())
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use failover::permit::protocol::{Permit, Standing, WatchdogStep, watchdog_step};
 use failover::permit::{Means, Refusal};
 
-use crate::files::{Covered, Folder, Saved};
+use crate::files::{Covered, Directory, Saved};
 use crate::filter::{self, Filter};
 use crate::messages::{Answer, Order, Status};
 use crate::mounts::{self, FileSystems, has_devices};
@@ -41,7 +41,7 @@ pub enum Progress {
 }
 
 pub struct Pods {
-    folder: Folder,
+    directory: Directory,
     state: Saved,
     /// What a successor would find.
     saved: Saved,
@@ -77,10 +77,10 @@ impl Covered {
 }
 
 impl Pods {
-    pub fn load(folder: Folder) -> io::Result<Self> {
-        let saved = folder.load()?;
+    pub fn load(directory: Directory) -> io::Result<Self> {
+        let saved = directory.load()?;
         Ok(Self {
-            folder,
+            directory,
             state: saved.clone(),
             saved,
             filters: HashMap::new(),
@@ -204,14 +204,14 @@ impl Pods {
         // Before it runs, so that a successor knows.
         let used_before = std::mem::replace(&mut self.state.uses_watchdog, true);
         self.save()?;
-        let started = Watchdog::start(&self.folder.settings()?.watchdog).await;
+        let started = Watchdog::start(&self.directory.settings()?.watchdog).await;
         self.state.uses_watchdog = used_before || started.is_ok();
         Ok(started?)
     }
 
     fn save(&mut self) -> Result<(), Error> {
         if self.state != self.saved {
-            self.folder.save(&self.state)?;
+            self.directory.save(&self.state)?;
             self.saved = self.state.clone();
         }
         Ok(())

@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
-use crate::files::Folder;
+use crate::files::Directory;
 use crate::messages::{Answer, Reply, Request};
 use crate::pods::{Pods, Progress};
 use crate::reader;
@@ -20,22 +20,22 @@ use crate::reader;
 const FIRST_READ: Duration = Duration::from_millis(500);
 
 /// Runs until the kubelet is gone and no pod is left. SIGTERM stops the pods first. One thread is enough for it.
-pub async fn run(folder: Folder) -> io::Result<()> {
+pub async fn run(directory: Directory) -> io::Result<()> {
     protect();
     let kubelet = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     kubelet.local_addr().map_err(|_| io::Error::other("only Coracle itself starts a guard"))?;
     kubelet.set_nonblocking(true)?;
-    let _lock = folder.take_over()?;
+    let _lock = directory.take_over()?;
     let (sender, permits) = mpsc::channel(64);
     let hurry = Notify::new();
-    let guard = Guard { pods: Pods::load(folder.clone())?, permits, hurry: &hurry };
+    let guard = Guard { pods: Pods::load(directory.clone())?, permits, hurry: &hurry };
     tokio::select! {
         outcome = guard.run(UnixStream::from_std(kubelet)?) => outcome,
-        () = reader::run(&folder, sender, &hurry) => Ok(()),
+        () = reader::run(&directory, sender, &hurry) => Ok(()),
     }
 }
 
-/// A guard that is late mutes pods or resets the machine, so it must not wait for a processor or for swap. In a container
+/// A guard that is late mutes pods or resets the machine, so it must not wait for a CPU or for swap. In a container
 /// some of this is forbidden, which costs no safety.
 fn protect() {
     let _ = rustix::thread::set_name(c"coracle-guard");

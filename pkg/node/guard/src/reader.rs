@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use tokio::sync::{Notify, mpsc};
 
-use crate::files::{Folder, Settings};
+use crate::files::{Directory, Settings};
 
 /// A distant server may need longer than the pause between two reads, so reads overlap.
 const READ_LIMIT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ struct Server {
 }
 
 impl Server {
-    /// A client with the newest certificate and authorities.
+    /// A client with the newest certificate and CAs.
     fn new(address: &str, settings: &Settings) -> Result<Self, Error> {
         let roots = pki::Roots::new(pki::tls::certs_from_pem(settings.authorities.as_bytes())?)?;
         let cert = pki::tls::certs_from_pem(&std::fs::read(&settings.certificate)?)?.remove(0);
@@ -53,7 +53,7 @@ impl Server {
         Ok(Self { client, node: settings.node.clone() })
     }
 
-    /// The request names no `resourceVersion`, so only a server that a majority confirms answers it.
+    /// The request names no `resourceVersion`, so only a server that a quorum confirms answers it.
     async fn read(self) -> Result<Option<Permit>, Error> {
         let nodes: Api<Node> = Api::all(self.client);
         let sent = now();
@@ -69,9 +69,9 @@ struct Connections(BTreeMap<String, Server>);
 
 impl Connections {
     /// Gives every server a client.
-    fn complete(&mut self, folder: &Folder) -> Result<(), Error> {
-        let settings = folder.settings()?;
-        let addresses = Servers::new(&settings.server, Some(folder.servers())).all();
+    fn complete(&mut self, directory: &Directory) -> Result<(), Error> {
+        let settings = directory.settings()?;
+        let addresses = Servers::new(&settings.server, Some(directory.servers())).all();
         self.0.retain(|address, _| addresses.contains(address));
         for address in addresses {
             if let Entry::Vacant(missing) = self.0.entry(address) {
@@ -84,7 +84,7 @@ impl Connections {
 }
 
 /// Asks the server that answered first last time, and all of them if none did. `hurry` asks for a read now.
-pub async fn run(folder: &Folder, permits: mpsc::Sender<Permit>, hurry: &Notify) {
+pub async fn run(directory: &Directory, permits: mpsc::Sender<Permit>, hurry: &Notify) {
     let mut reads = FuturesUnordered::new();
     let mut connections = Connections::default();
     let mut answered: Option<String> = None;
@@ -94,7 +94,7 @@ pub async fn run(folder: &Folder, permits: mpsc::Sender<Permit>, hurry: &Notify)
         tokio::select! {
             _ = beat.tick() => {
                 let only = answered.take().filter(|address| connections.0.contains_key(address));
-                if only.is_none() && let Err(error) = connections.complete(folder) {
+                if only.is_none() && let Err(error) = connections.complete(directory) {
                     report(&error);
                 }
                 let mut asked = connections.0.clone();

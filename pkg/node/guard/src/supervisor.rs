@@ -12,7 +12,7 @@ use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, watch};
 
-use crate::files::Folder;
+use crate::files::Directory;
 use crate::messages::{Answer, Reply, Request, Status};
 
 /// Short enough that a successor finds the timers running.
@@ -24,7 +24,7 @@ const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(15);
 pub struct Unavailable(#[from] io::Error);
 
 pub struct Supervisor {
-    folder: Folder,
+    directory: Directory,
     guard: Mutex<Option<Connection>>,
     pods: watch::Sender<BTreeMap<String, Status>>,
 }
@@ -37,12 +37,12 @@ struct Connection {
 }
 
 impl Connection {
-    fn start(folder: &Folder) -> io::Result<Self> {
+    fn start(directory: &Directory) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         // The file of this program may have been replaced by another version.
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("coracle").arg("guard").arg(&folder.0).env_remove("NOTIFY_SOCKET");
+        command.arg0("coracle").arg("guard").arg(&directory.0).env_remove("NOTIFY_SOCKET");
         let child = command.stdin(OwnedFd::from(theirs)).process_group(0).spawn()?;
         Ok(Self { socket: BufReader::new(UnixStream::from_std(ours)?), limit: FIRST_ANSWER_LIMIT, _child: child })
     }
@@ -59,8 +59,8 @@ impl Connection {
 }
 
 impl Supervisor {
-    pub fn new(folder: Folder) -> Arc<Self> {
-        Arc::new(Self { folder, guard: Mutex::default(), pods: watch::Sender::default() })
+    pub fn new(directory: Directory) -> Arc<Self> {
+        Arc::new(Self { directory, guard: Mutex::default(), pods: watch::Sender::default() })
     }
 
     /// The covered pods by UID, as of the last answer.
@@ -103,7 +103,7 @@ impl Supervisor {
             }
         }
         *guard = None;
-        let mut started = Connection::start(&self.folder)?;
+        let mut started = Connection::start(&self.directory)?;
         let reply = started.ask(request).await?;
         *guard = Some(started);
         Ok(reply)
@@ -111,7 +111,7 @@ impl Supervisor {
 
     /// Replaces the guard of an earlier Coracle, if there is one. Call this first.
     pub async fn resume(self: &Arc<Self>) -> Result<(), Unavailable> {
-        let saved = self.folder.load()?;
+        let saved = self.directory.load()?;
         if saved.pods.is_empty() && !saved.uses_watchdog { Ok(()) } else { self.ask(Request::Status).await.map(drop) }
     }
 

@@ -2,7 +2,7 @@
 //! they can run even if no server is reachable. Keeping only pods whose containers still exist would not survive a
 //! reboot.
 //!
-//! Each pod has a file `<uid>.json` and a folder `<uid>` with its ConfigMaps, Secrets, tokens and Service variables.
+//! Each pod has a file `<uid>.json` and a directory `<uid>` with its ConfigMaps, Secrets, tokens and Service variables.
 //! Only root can read them.
 //!
 //! A write does not wait for the disk. [`Checkpoint::keep_flushed`] follows it at once, and a container starts only after
@@ -29,24 +29,24 @@ use unsynced::UnsyncedPaths;
 /// How long a pod with stored copies of its objects waits for the server after its start.
 pub const PATIENCE_WITH_KEPT: Duration = Duration::from_secs(3);
 
-/// The folder of all pods.
+/// The directory of all pods.
 pub struct Checkpoint {
-    folder: PathBuf,
+    directory: PathBuf,
     keeps_secrets: bool,
     unsynced: Arc<UnsyncedPaths>,
 }
 
 impl Checkpoint {
-    pub fn open(folder: PathBuf) -> std::io::Result<Self> {
-        make_private(&folder)?;
+    pub fn open(directory: PathBuf) -> std::io::Result<Self> {
+        make_private(&directory)?;
         let unsynced = Arc::<UnsyncedPaths>::default();
-        unsynced.add(&folder);
-        Ok(Self { folder, keeps_secrets: true, unsynced })
+        unsynced.add(&directory);
+        Ok(Self { directory, keeps_secrets: true, unsynced })
     }
 
     /// Stores no Secrets and tokens, and removes those of earlier runs.
     pub fn without_secrets(self) -> std::io::Result<Self> {
-        for pod in fs::read_dir(&self.folder)? {
+        for pod in fs::read_dir(&self.directory)? {
             for file in fs::read_dir(pod?.path()).into_iter().flatten() {
                 let file = file?;
                 if is_secret(&file.file_name().to_string_lossy()) {
@@ -58,7 +58,7 @@ impl Checkpoint {
     }
 
     fn path(&self, uid: &str) -> PathBuf {
-        self.folder.join(format!("{uid}.json"))
+        self.directory.join(format!("{uid}.json"))
     }
 
     /// Saves the pod. Of its status only the start time and the names of its claims are kept; the rest is read from the
@@ -105,7 +105,7 @@ impl Checkpoint {
     pub fn remove(&self, uid: &str) {
         if is_safe_name(uid) {
             let was_saved = fs::remove_file(self.path(uid)).is_ok();
-            let _ = fs::remove_dir_all(self.folder.join(uid));
+            let _ = fs::remove_dir_all(self.directory.join(uid));
             if was_saved {
                 self.unsynced.add(&self.path(uid));
             }
@@ -113,7 +113,7 @@ impl Checkpoint {
     }
 
     pub fn load(&self) -> Vec<Pod> {
-        let files = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|e| e.path());
+        let files = fs::read_dir(&self.directory).into_iter().flatten().flatten().map(|e| e.path());
         files.filter(|p| p.extension().is_some_and(|e| e == "json")).filter_map(|path| read(&path)).collect()
     }
 
@@ -129,7 +129,7 @@ impl Checkpoint {
     /// The stored objects of the pod with this uid.
     pub fn of(&self, uid: &str) -> Option<Given> {
         is_safe_name(uid).then(|| Given {
-            folder: self.folder.join(uid),
+            directory: self.directory.join(uid),
             keeps_secrets: self.keeps_secrets,
             unsynced: self.unsynced.clone(),
         })
@@ -139,7 +139,7 @@ impl Checkpoint {
 /// The objects, tokens and variables that a pod got from the server.
 #[derive(Clone, Debug)]
 pub struct Given {
-    folder: PathBuf,
+    directory: PathBuf,
     keeps_secrets: bool,
     unsynced: Arc<UnsyncedPaths>,
 }
@@ -150,10 +150,10 @@ impl Given {
         if !is_safe_name(name) || (!self.keeps_secrets && is_secret(name)) {
             return;
         }
-        let is_first = !self.folder.exists();
-        let kept = make_private(&self.folder).and_then(|()| write_unsynced(&self.path(name), value, &self.unsynced));
+        let is_first = !self.directory.exists();
+        let kept = make_private(&self.directory).and_then(|()| write_unsynced(&self.path(name), value, &self.unsynced));
         if is_first {
-            self.unsynced.add(&self.folder);
+            self.unsynced.add(&self.directory);
         }
         if let Err(error) = kept {
             warn_once!((), error, name, "cannot checkpoint an object of a pod");
@@ -167,9 +167,9 @@ impl Given {
     fn path(&self, name: &str) -> PathBuf {
         // A file's name has at most 255 bytes, and an object's name alone may have 253.
         if name.len() > 250 {
-            return self.folder.join(format!("{name:.40}-{}.json", pki::fingerprint(name.as_bytes())));
+            return self.directory.join(format!("{name:.40}-{}.json", pki::fingerprint(name.as_bytes())));
         }
-        self.folder.join(format!("{name}.json"))
+        self.directory.join(format!("{name}.json"))
     }
 }
 
@@ -177,10 +177,10 @@ fn is_secret(name: &str) -> bool {
     name.starts_with("secret-") || name.starts_with("token-")
 }
 
-fn make_private(folder: &Path) -> std::io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    // The folder may have been created by a version that did not restrict it.
-    fs::set_permissions(folder, fs::Permissions::from_mode(0o700))
+fn make_private(directory: &Path) -> std::io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    // The directory may have been created by a version that did not restrict it.
+    fs::set_permissions(directory, fs::Permissions::from_mode(0o700))
 }
 
 /// The value as JSON, unless the file already has this content.
@@ -228,8 +228,8 @@ mod tests {
 
     #[test]
     fn pods_are_saved_and_forgotten() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let checkpoint = Checkpoint::open(folder.path().join("c")).expect("opened");
+        let directory = tempfile::tempdir().expect("a directory");
+        let checkpoint = Checkpoint::open(directory.path().join("c")).expect("opened");
         checkpoint.save(&pod("Running"));
         let loaded = checkpoint.load();
         assert_eq!(loaded.first().map(|p| p.name().to_owned()).as_deref(), Some("p"));
@@ -240,8 +240,8 @@ mod tests {
 
     #[test]
     fn a_pod_that_ended_does_not_run_again() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let checkpoint = Checkpoint::open(folder.path().join("c")).expect("opened");
+        let directory = tempfile::tempdir().expect("a directory");
+        let checkpoint = Checkpoint::open(directory.path().join("c")).expect("opened");
         checkpoint.save(&pod("Running"));
         checkpoint.save(&pod("Failed"));
         assert!(checkpoint.load().is_empty());
@@ -249,33 +249,33 @@ mod tests {
 
     #[test]
     fn damaged_files_are_skipped() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let read_text = |text: &[u8]| {
-            let path = folder.path().join("text.json");
+            let path = directory.path().join("text.json");
             fs::write(&path, text).expect("written");
             read::<String>(&path)
         };
         assert_eq!(read_text(b"\"a\"").as_deref(), Some("a"));
         assert_eq!(read_text(b"\"\xff\""), None);
         assert_eq!(read_text(b"\""), None);
-        assert_eq!(read::<String>(&folder.path().join("missing.json")), None);
+        assert_eq!(read::<String>(&directory.path().join("missing.json")), None);
     }
 
     #[test]
     fn what_a_pod_was_given_is_for_the_owner_alone_and_goes_with_it() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let checkpoint = Checkpoint::open(folder.path().join("c")).expect("opened");
+        let directory = tempfile::tempdir().expect("a directory");
+        let checkpoint = Checkpoint::open(directory.path().join("c")).expect("opened");
         checkpoint.save(&pod("Running"));
         let given = checkpoint.of("u").expect("a safe name");
         assert_eq!(given.recall::<String>("secret-s"), None);
         given.keep("secret-s", &"first");
         given.keep("secret-s", &"second");
         assert_eq!(given.recall::<String>("secret-s").as_deref(), Some("second"));
-        assert_eq!(mode(&folder.path().join("c/u.json")), 0o600);
-        assert_eq!(mode(&folder.path().join("c/u")), 0o700);
-        assert_eq!(mode(&folder.path().join("c/u/secret-s.json")), 0o600);
+        assert_eq!(mode(&directory.path().join("c/u.json")), 0o600);
+        assert_eq!(mode(&directory.path().join("c/u")), 0o700);
+        assert_eq!(mode(&directory.path().join("c/u/secret-s.json")), 0o600);
         given.keep("../out", &"no");
-        assert!(!folder.path().join("c/out.json").exists());
+        assert!(!directory.path().join("c/out.json").exists());
         checkpoint.remove("u");
         assert_eq!(given.recall::<String>("secret-s"), None);
         assert!(checkpoint.of("..").is_none());
@@ -283,8 +283,8 @@ mod tests {
 
     #[test]
     fn secrets_can_stay_off_the_disk() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = || Checkpoint::open(folder.path().into()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Checkpoint::open(directory.path().into()).unwrap();
         let names = ["secret-a", "token-1", "configmap-a"];
         let kept = |given: &Given| names.map(|name| given.recall::<String>(name).is_some());
         let before = open().of("pod").unwrap();
@@ -299,8 +299,8 @@ mod tests {
 
     #[tokio::test]
     async fn every_change_is_flushed_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let checkpoint = Checkpoint::open(folder.path().into()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let checkpoint = Checkpoint::open(directory.path().into()).unwrap();
         let save = || {
             checkpoint.save(&pod("Running"));
             checkpoint.of("u").unwrap().keep("services", &1);
@@ -316,15 +316,15 @@ mod tests {
             step();
             assert_eq!(
                 checkpoint.unsynced.paths(),
-                Vec::from_iter(expected.iter().map(|path| folder.path().join(path)))
+                Vec::from_iter(expected.iter().map(|path| directory.path().join(path)))
             );
         }
     }
 
     #[test]
     fn objects_with_the_longest_names_are_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let given = Checkpoint::open(folder.path().into()).unwrap().of("u").unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let given = Checkpoint::open(directory.path().into()).unwrap().of("u").unwrap();
         let name = |number: u8| format!("secret-{number:0>253}");
         (1..3).for_each(|number| given.keep(&name(number), &number));
         assert_eq!([given.recall(&name(1)), given.recall(&name(2))], [Some(1), Some(2)]);

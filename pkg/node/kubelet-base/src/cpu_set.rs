@@ -1,4 +1,4 @@
-//! Sets of processors in the kernel's notation: `0-3,8`.
+//! Sets of CPUs in the kernel's notation: `0-3,8`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 const CPUS_MAX: u32 = 1 << 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a list of processors such as 0-1,4")]
+#[error("not a list of CPUs such as 0-1,4")]
 pub struct CpuSetError;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CpuSet(BTreeSet<u32>);
 
 impl CpuSet {
-    /// The processors of this machine.
+    /// The CPUs of this machine.
     pub fn online() -> Self {
         Self::read("/sys/devices/system/cpu/online")
     }

@@ -177,7 +177,7 @@ fn qos_class(spec: &PodSpec) -> QosClass {
     }
 }
 
-/// Whether a string can be used as a file name without leaving the pod's folder. The API validates names, but static
+/// Whether a string can be used as a file name without leaving the pod's directory. The API validates names, but static
 /// pods and checkpoints come from files.
 pub fn is_safe_name(name: &str) -> bool {
     !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0'])

@@ -194,9 +194,9 @@ fn has_swap_limits(unified: bool) -> bool {
 }
 
 fn huge_page_sizes() -> Vec<String> {
-    let folders = std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten();
-    let kib = folders.filter_map(|folder| {
-        folder.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()
+    let directories = std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten();
+    let kib = directories.filter_map(|directory| {
+        directory.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()
     });
     let mut sizes: Vec<u64> = kib.collect();
     sizes.sort_unstable();

@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
 
 use crate::devices::{Device, Grant, Mount};
 
-/// The folders of the files. A device in a later one counts more.
-pub const FOLDERS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+/// The directories of the files. A device in a later one counts more.
+pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// The first version of containerd that knows the interface.
 const CONTAINERD: (u32, u32) = (1, 7);
 
@@ -77,9 +77,9 @@ struct SpecMount {
 }
 
 /// Returns what a container gets with `devices`, which have names like `vendor.com/gpu=0`.
-pub fn resolve(devices: &[String], folders: &[&Path]) -> Result<Grant, CdiError> {
+pub fn resolve(devices: &[String], directories: &[&Path]) -> Result<Grant, CdiError> {
     let mut known: BTreeMap<String, Vec<Edits>> = BTreeMap::new();
-    for spec in folders.iter().flat_map(|folder| files(folder)).filter_map(|file| read(&file)) {
+    for spec in directories.iter().flat_map(|directory| files(directory)).filter_map(|file| read(&file)) {
         for device in spec.devices {
             let edits = vec![spec.container_edits.clone(), device.container_edits];
             known.insert(format!("{}={}", spec.kind, device.name), edits);
@@ -106,8 +106,8 @@ fn add(all: &mut Grant, mut more: Grant) {
     all.add(more);
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|end| end == "json" || end == "yaml")).collect();
     files.sort();
@@ -175,9 +175,9 @@ containerEdits:
 ";
 
     #[test]
-    fn devices_are_resolved_from_files_and_the_last_folder_counts() {
-        let folders = [tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder")];
-        let paths = [folders[0].path(), folders[1].path()];
+    fn devices_are_resolved_from_files_and_the_last_directory_counts() {
+        let directories = [tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory")];
+        let paths = [directories[0].path(), directories[1].path()];
         std::fs::write(paths[0].join("gpu.yaml"), GPU).expect("written");
         std::fs::write(paths[0].join("broken.json"), "{").expect("written");
         let resolve = |id: &str| resolve(&[id.to_owned()], &paths);

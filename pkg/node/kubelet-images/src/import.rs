@@ -3,7 +3,7 @@
 mod archive;
 mod compression;
 mod docker;
-pub mod folder;
+pub mod directory;
 pub(crate) mod oci;
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use cri::containerd::{Containerd, Descriptor, LEASE_LIFETIME, Lease, cri_image_l
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-pub use self::folder::{imported, keep};
+pub use self::directory::{imported, keep};
 use crate::names::{alias, repository};
 use crate::pause;
 

@@ -1,4 +1,4 @@
-//! A kubelet without a cluster, for experiments: runs the static pods of a folder on a private containerd.
+//! A kubelet without a cluster, for experiments: runs the static pods of a directory on a private containerd.
 //!
 //! `cargo run -p kubelet --example standalone_node -- <data dir> [<kubeconfig>]`; manifests go to `<data dir>/manifests`.
 

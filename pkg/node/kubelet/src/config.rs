@@ -48,7 +48,7 @@ pub struct Containers {
     pub seccomp_default: bool,
     /// Burstable containers may use a part of the node's swap.
     pub limited_swap: bool,
-    /// Containers of Guaranteed pods get whole processors for themselves.
+    /// Containers of Guaranteed pods get whole CPUs for themselves.
     pub static_cpus: bool,
     pub logs: LogLimits,
 }
@@ -80,14 +80,14 @@ pub struct Config {
     pub(crate) systemd_cgroups: bool,
     /// The kubelet's state: pod volumes, checkpoints.
     pub root_dir: PathBuf,
-    /// Image archives in this folder are imported at startup, and when they change.
+    /// Image archives in this directory are imported at startup, and when they change.
     pub images_dir: Option<PathBuf>,
     pub credential_providers: Arc<CredentialProviders>,
     /// The places of the node's Docker logins.
     pub docker_config_files: Vec<PathBuf>,
     /// The nodes with which this one shares images.
     pub image_peers: Option<Peers>,
-    /// Manifests in this folder are run as static pods.
+    /// Manifests in this directory are run as static pods.
     pub static_pods_dir: Option<PathBuf>,
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,

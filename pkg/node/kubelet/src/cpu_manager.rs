@@ -1,4 +1,4 @@
-//! The static CPU policy: a container of a Guaranteed pod that requests whole processors gets some for itself, and all
+//! The static CPU policy: a container of a Guaranteed pod that requests whole CPUs gets some for itself, and all
 //! other containers share the rest. Follows `k8s.io/kubernetes/pkg/kubelet/cm/cpumanager`.
 
 mod topology;
@@ -26,11 +26,11 @@ const RETRY: Duration = Duration::from_secs(10);
 pub enum CpuError {
     #[error("not enough cpus available to satisfy request: requested={requested}, available={available}")]
     Short { requested: usize, available: usize },
-    #[error("cannot save the assigned processors: {0}")]
+    #[error("cannot save the assigned CPUs: {0}")]
     Save(#[from] durable::WriteError),
 }
 
-/// The processors of containers, by the UID of the pod and the name of the container.
+/// The CPUs of containers, by the UID of the pod and the name of the container.
 type Assignments = BTreeMap<String, BTreeMap<String, CpuSet>>;
 
 pub struct CpuManager {
@@ -57,7 +57,7 @@ impl CpuManager {
         let file = root_dir.join("assigned-cpus.json");
         let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let mut assigned: Assignments = saved.unwrap_or_default();
-        // After a change of the machine or the reservation, such pods get other processors.
+        // After a change of the machine or the reservation, such pods get other CPUs.
         let usable = topology.as_ref().map(|topology| topology.all().without(&reserved)).unwrap_or_default();
         assigned.retain(|_, containers| containers.values().all(|cpus| cpus.is_subset(&usable)));
         Self { topology, reserved, file, assigned: Mutex::new(assigned), changed: Notify::new() }
@@ -67,12 +67,12 @@ impl CpuManager {
         self.topology.is_some()
     }
 
-    /// The processors that containers can get for themselves.
+    /// The CPUs that containers can get for themselves.
     pub fn allocatable(&self) -> CpuSet {
         self.topology.as_ref().map(|topology| topology.all().without(&self.reserved)).unwrap_or_default()
     }
 
-    /// Gives the pod's containers their processors, unless they have them.
+    /// Gives the pod's containers their CPUs, unless they have them.
     pub fn assign(&self, pod: &Pod) -> Result<(), CpuError> {
         let Some(topology) = &self.topology else { return Ok(()) };
         let mut assigned = self.assigned.lock();
@@ -95,7 +95,7 @@ impl CpuManager {
             idle.extend(cpus.iter().copied());
             own.insert(container.name.clone(), cpus);
         }
-        // Init containers run one by one, while the processors of the main containers are idle.
+        // Init containers run one by one, while the CPUs of the main containers are idle.
         for container in early {
             let count = wanted(pod, container);
             idle.extend(take(count.saturating_sub(idle.len()))?.iter().copied());
@@ -108,18 +108,18 @@ impl CpuManager {
         Ok(())
     }
 
-    /// The processors that a container has for itself.
+    /// The CPUs that a container has for itself.
     pub fn exclusive(&self, uid: &str, container: &str) -> Option<CpuSet> {
         self.assigned.lock().get(uid)?.get(container).cloned()
     }
 
-    /// The processors that a container may use; empty for all.
+    /// The CPUs that a container may use; empty for all.
     pub fn usable(&self, uid: &str, container: &str) -> CpuSet {
         let Some(topology) = &self.topology else { return CpuSet::default() };
         self.exclusive(uid, container).unwrap_or_else(|| topology.all().without(&taken(&self.assigned.lock())))
     }
 
-    /// Whether the pod asks for another number of own processors than it has. Those cannot change while it runs.
+    /// Whether the pod asks for another number of own CPUs than it has. Those cannot change while it runs.
     pub fn differs(&self, pod: &Pod) -> bool {
         let has = |container: &Container| self.exclusive(pod.uid(), &container.name).map_or(0, |cpus| cpus.len());
         self.is_static() && pod.all_containers().any(|container| has(container) != wanted(pod, container))
@@ -130,7 +130,7 @@ impl CpuManager {
         self.changed.notify_one();
     }
 
-    /// Takes back the processors of pods that are not `active` and have no running container. Returns the running ones.
+    /// Takes back the CPUs of pods that are not `active` and have no running container. Returns the running ones.
     pub async fn release(
         &self,
         runtime: &dyn RuntimeService,
@@ -138,7 +138,7 @@ impl CpuManager {
     ) -> Result<Vec<v1::Container>, cri::Error> {
         let mut containers = runtime.list_containers(None).await?;
         containers.retain(|container| container.state() == v1::ContainerState::ContainerRunning);
-        // Under the lock, so that a pod which is just getting processors is among the active ones.
+        // Under the lock, so that a pod which is just getting CPUs is among the active ones.
         let mut assigned = self.assigned.lock();
         let mut users = active();
         users.extend(containers.iter().filter_map(|container| container.labels.get(names::POD_UID).cloned()));
@@ -161,7 +161,7 @@ impl CpuManager {
                 Ok(()) if self.is_static() => self.changed.notified().await,
                 Ok(()) => break,
                 Err(error) => {
-                    warn_once!((), error, "cannot move containers to their processors, retrying");
+                    warn_once!((), error, "cannot move containers to their CPUs, retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             }
@@ -206,7 +206,7 @@ fn taken(assigned: &Assignments) -> CpuSet {
     assigned.values().flat_map(BTreeMap::values).flat_map(|cpus| cpus.iter().copied()).collect()
 }
 
-/// The number of processors that a container gets for itself.
+/// The number of CPUs that a container gets for itself.
 fn wanted(pod: &Pod, container: &Container) -> usize {
     let milli = resources::requests(container).get("cpu").map_or(0, resources::milli);
     let is_exclusive =
@@ -234,9 +234,9 @@ mod tests {
 
     #[test]
     fn whole_processors_leave_the_shared_pool_and_stay_assigned_over_a_restart() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let reservations = Reservations { kube: "cpu=1500m".parse().expect("an amount"), ..Reservations::default() };
-        let open = || CpuManager::with(folder.path(), Some(topology::tests::two_sockets()), &reservations);
+        let open = || CpuManager::with(directory.path(), Some(topology::tests::two_sockets()), &reservations);
         let manager = open();
         manager.assign(&pod("a", &["3"], &["2", "500m"])).expect("there is room");
         let usable = |manager: &CpuManager, container| manager.usable("a", container).to_string();

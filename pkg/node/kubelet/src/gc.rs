@@ -29,7 +29,7 @@ pub async fn remove_first_orphans(kubelet: &Arc<Kubelet>) {
     }
 }
 
-/// Stops and removes the sandboxes, containers and folders of pods that no longer exist anywhere. Returns whether
+/// Stops and removes the sandboxes, containers and directories of pods that no longer exist anywhere. Returns whether
 /// nothing is left.
 pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
     if kubelet.bound.as_ref().is_some_and(|pods| !pods.is_synced()) {
@@ -41,8 +41,8 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
         warn_once!((), error, "cannot remove orphaned sandboxes");
         all_gone = false;
     }
-    for folder in std::fs::read_dir(kubelet.folders().all_pods()).into_iter().flatten().flatten() {
-        let uid = folder.file_name().to_string_lossy().into_owned();
+    for directory in std::fs::read_dir(kubelet.directories().all_pods()).into_iter().flatten().flatten() {
+        let uid = directory.file_name().to_string_lossy().into_owned();
         if kubelet.has_worker(&uid) {
             continue;
         }
@@ -221,16 +221,16 @@ async fn used_images(kubelet: &Arc<Kubelet>) -> Result<HashSet<String>, cri::Err
 
 /// The file system with the images, if the runtime reports it.
 pub async fn image_fs(kubelet: &Arc<Kubelet>) -> Result<Option<FileSystem>, cri::Error> {
-    Ok(image_folder(kubelet).await?.and_then(|folder| file_system(&folder)))
+    Ok(image_directory(kubelet).await?.and_then(|directory| file_system(&directory)))
 }
 
-/// The folder with the images, if the runtime reports it.
-pub async fn image_folder(kubelet: &Kubelet) -> Result<Option<PathBuf>, cri::Error> {
+/// The directory with the images, if the runtime reports it.
+pub async fn image_directory(kubelet: &Kubelet) -> Result<Option<PathBuf>, cri::Error> {
     let ask = async {
         let infos = kubelet.images.service().image_fs_info().await?;
         Ok(infos.into_iter().find_map(|i| i.fs_id).map(|f| f.mountpoint).filter(|m| !m.is_empty()).map(PathBuf::from))
     };
-    kubelet.answers.image_folder.get(ask).await
+    kubelet.answers.image_directory.get(ask).await
 }
 
 /// Collects garbage periodically until shutdown.

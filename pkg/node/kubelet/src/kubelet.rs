@@ -23,7 +23,7 @@ use kubelet_devices::devices::Devices;
 use kubelet_images::images::Images;
 use kubelet_volumes::drivers::CsiHost;
 use kubelet_volumes::volumes::tokens::Tokens;
-use kubelet_volumes::volumes::{self, Folders};
+use kubelet_volumes::volumes::{self, Directories};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -92,8 +92,8 @@ impl Kubelet {
         self.config.node_ips.iter().map(ToString::to_string).collect()
     }
 
-    pub fn folders(&self) -> &Folders {
-        &self.volumes.folders
+    pub fn directories(&self) -> &Directories {
+        &self.volumes.directories
     }
 
     pub fn node_resources(&self) -> NodeResources {

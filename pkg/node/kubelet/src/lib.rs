@@ -147,7 +147,7 @@ fn build(
     };
     std::fs::create_dir_all(&config.root_dir).map_err(io(&format!("creating {}", config.root_dir.display())))?;
     // The kernel reports mounts by their real paths.
-    config.root_dir = config.root_dir.canonicalize().map_err(io("resolving the kubelet's folder"))?;
+    config.root_dir = config.root_dir.canonicalize().map_err(io("resolving the kubelet's directory"))?;
     let informers = config.client.clone().map(|client| client::Informers::new(client, shutdown.clone()));
     let recorder =
         config.client.clone().map(|client| client::Recorder::new(client, "kubelet", &config.node_name, shutdown));
@@ -155,12 +155,12 @@ fn build(
     let machine = kubelet_base::machine::Machine::read(&config.root_dir);
     let checkpoint = checkpoint::Checkpoint::open(config.root_dir.join("checkpoints"))
         .and_then(|all| if config.secrets.are_kept { Ok(all) } else { all.without_secrets() })
-        .map_err(io("creating the checkpoint folder"))?;
+        .map_err(io("creating the checkpoint directory"))?;
     let node_ip = config.node_ips.first().map_or_else(|| "127.0.0.1".to_owned(), ToString::to_string);
     let node_scope = client::Scope::object("", &config.node_name);
     let bound = informers.as_ref().map(|i| i.get(kubelet::node_pods(&config.node_name)));
     let server = config.client.clone().zip(bound.as_ref().map(client::Informer::store));
-    let folders = volumes::Folders::new(&config.root_dir);
+    let directories = volumes::Directories::new(&config.root_dir);
     let csi = kubelet_volumes::drivers::CsiHost {
         node_name: config.node_name.clone(),
         root_dir: config.root_dir.clone(),
@@ -168,9 +168,9 @@ fn build(
         informers: informers.clone(),
         drivers: Arc::default(),
     };
-    let volumes = volumes::Plugins::new(folders.clone())
+    let volumes = volumes::Plugins::new(directories.clone())
         .with_secrets_in_memory(config.secrets.are_in_memory)
-        .with(volumes::Csi::new(&csi, folders.clone()));
+        .with(volumes::Csi::new(&csi, directories.clone()));
     let sources = image_sources(&config);
     let statuses = status::manager::Statuses::new(server, shutdown.clone());
     let kubelet = Arc::new(kubelet::Kubelet {
@@ -184,7 +184,7 @@ fn build(
         pressure: parking_lot::Mutex::default(),
         services: informers.as_ref().map(|i| i.get(client::Scope::all())),
         node: informers.as_ref().map(|i| i.get(node_scope)),
-        user_namespaces: userns::UserNamespaces::new(folders),
+        user_namespaces: userns::UserNamespaces::new(directories),
         answers: recent::Answers::default(),
         volumes,
         csi,
@@ -291,21 +291,21 @@ async fn follow_clock(kubelet: Arc<kubelet::Kubelet>) {
 /// Imports image archives in the background; pods that need an image wait for it.
 fn start_imports(kubelet: &Arc<kubelet::Kubelet>) {
     start_loop("kubelet-images", kubelet, |kubelet| async move { kubelet.images.follow_runtime().await });
-    let Some(folder) = kubelet.config.images_dir.clone() else {
+    let Some(directory) = kubelet.config.images_dir.clone() else {
         return;
     };
     start_loop("kubelet-imports", kubelet, move |kubelet| {
-        let folder = folder.clone();
-        async move { kubelet.images.follow_directory(&folder, &kubelet.config.root_dir).await }
+        let directory = directory.clone();
+        async move { kubelet.images.follow_directory(&directory, &kubelet.config.root_dir).await }
     });
 }
 
 fn start_sources(kubelet: &Arc<kubelet::Kubelet>) {
-    if let Some(folder) = kubelet.config.static_pods_dir.clone() {
+    if let Some(directory) = kubelet.config.static_pods_dir.clone() {
         start_loop("kubelet-static-pods", kubelet, move |kubelet| {
-            let folder = folder.clone();
+            let directory = directory.clone();
             async move {
-                static_pods::run(kubelet.clone(), folder).await;
+                static_pods::run(kubelet.clone(), directory).await;
                 kubelet.shutdown.triggered().await;
             }
         });

@@ -28,7 +28,7 @@ fn log_directory_of(namespace: &str, name: &str, uid: &str) -> PathBuf {
     PathBuf::from(names::POD_LOGS).join(format!("{namespace}_{name}_{uid}"))
 }
 
-/// The log folder of a pod of which only the labels are known. `None` if the labels are not ours.
+/// The log directory of a pod of which only the labels are known. `None` if the labels are not ours.
 pub fn labelled_log_directory(labels: &BTreeMap<String, String>) -> Option<PathBuf> {
     let label = |name: &str| labels.get(name).filter(|value| is_safe_name(value));
     let namespace = label(names::POD_NAMESPACE)?;
@@ -37,8 +37,8 @@ pub fn labelled_log_directory(labels: &BTreeMap<String, String>) -> Option<PathB
 }
 
 /// Removes the logs of a deleted pod.
-pub fn remove_logs(folder: &Path) -> std::io::Result<()> {
-    match fs::remove_dir_all(folder) {
+pub fn remove_logs(directory: &Path) -> std::io::Result<()> {
+    match fs::remove_dir_all(directory) {
         // The pod's name is too long for a directory, so it has none.
         Err(error) if error.kind() == std::io::ErrorKind::InvalidFilename => Ok(()),
         outcome => gone_is_fine(outcome),
@@ -64,9 +64,9 @@ pub fn unlink_legacy(pod: &Pod, container: &str, id: &str) {
     let _ = fs::remove_file(legacy_path(pod, container, id));
 }
 
-/// The highest attempt number with a log in a container's folder.
-pub fn last_attempt(folder: &Path) -> Option<u32> {
-    let names = fs::read_dir(folder).ok()?.flatten().map(|e| e.file_name());
+/// The highest attempt number with a log in a container's directory.
+pub fn last_attempt(directory: &Path) -> Option<u32> {
+    let names = fs::read_dir(directory).ok()?.flatten().map(|e| e.file_name());
     names.filter_map(|n| n.to_string_lossy().split('.').next()?.parse().ok()).max()
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::Client;
 use failover::permit::{self, Means, Refusal};
 use futures::future::BoxFuture;
-use guard::{Answer, Folder, Request, Status, Supervisor};
+use guard::{Answer, Directory, Request, Status, Supervisor};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 use tokio::sync::Mutex;
@@ -29,8 +29,8 @@ pub type CountVoters = fn(Client) -> BoxFuture<'static, kube::Result<Option<usiz
 
 #[derive(Clone)]
 pub struct Settings {
-    /// The guard's folder, which must not outlive a reboot.
-    pub folder: PathBuf,
+    /// The guard's directory, which must not outlive a reboot.
+    pub directory: PathBuf,
     pub duration: Duration,
     pub watchdog: PathBuf,
     pub access: Access,
@@ -75,7 +75,7 @@ pub(crate) struct Permits {
 
 impl Permits {
     pub fn new(settings: Settings) -> Self {
-        let guard = Supervisor::new(Folder(settings.folder.clone()));
+        let guard = Supervisor::new(Directory(settings.directory.clone()));
         Self { settings, guard, turn: Mutex::default(), is_needed: CancellationToken::new() }
     }
 
@@ -118,13 +118,13 @@ impl Permits {
         consent(self.guard.ask(request).await?)
     }
 
-    pub fn folder(&self) -> Folder {
-        Folder(self.settings.folder.clone())
+    pub fn directory(&self) -> Directory {
+        Directory(self.settings.directory.clone())
     }
 
     pub fn save_guard_settings(&self, node: &str) -> std::io::Result<()> {
         let Access { server, authorities, certificate, key } = &self.settings.access;
-        self.folder().set_settings(&guard::Settings {
+        self.directory().set_settings(&guard::Settings {
             node: node.to_owned(),
             server: server.clone(),
             authorities: authorities.to_pem(),

@@ -1,4 +1,4 @@
-//! Registers the plugins whose sockets appear in the registration folder: drivers of volumes and of dynamic resources.
+//! Registers the plugins whose sockets appear in the registration directory: drivers of volumes and of dynamic resources.
 
 use std::collections::HashMap;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::backoff::Backoff;
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::{DirectoryWatcher, WatchFlags};
 use csi::registration::registration_client::RegistrationClient;
 use csi::registration::{InfoRequest, PluginInfo, RegistrationStatus};
 use csi::{call, connect};
@@ -15,7 +15,7 @@ use kubelet_base::warn_once;
 use kubelet_devices::claims;
 use kubelet_volumes::drivers::csi_driver::{self, CsiError};
 use kubelet_volumes::drivers::node_object;
-use kubelet_volumes::drivers::usual_folder::{Link, REGISTRY, USUAL};
+use kubelet_volumes::drivers::usual_directory::{Link, REGISTRY, USUAL};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 
@@ -24,7 +24,7 @@ use crate::kubelet::Kubelet;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// A limit on plugins, in case somebody fills the folder with sockets.
+/// A limit on plugins, in case somebody fills the directory with sockets.
 const PLUGINS_MAX: usize = 256;
 
 /// Changes when a socket is recreated.
@@ -54,11 +54,11 @@ enum Kind {
 
 /// Registers each plugin whose socket appears, in a separate task, and removes it when the socket disappears.
 pub async fn run(kubelet: Arc<Kubelet>) {
-    let folder = kubelet.config.root_dir.join(REGISTRY);
-    let watcher = match watch(&folder) {
+    let directory = kubelet.config.root_dir.join(REGISTRY);
+    let watcher = match watch(&directory) {
         Ok(watcher) => watcher,
         Err(error) => {
-            tracing::error!(folder = %folder.display(), %error, "cannot watch the folder of plugins; drivers will not be found");
+            tracing::error!(directory = %directory.display(), %error, "cannot watch the directory of plugins; drivers will not be found");
             return kubelet.shutdown.triggered().await;
         }
     };
@@ -69,7 +69,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     let _restores = kubelet.node.as_ref().map(|node| kubelet_base::restores::follow(node, lost.clone()));
     let mut known: HashMap<PathBuf, (Identity, AbortOnDropHandle<()>)> = HashMap::new();
     loop {
-        let found = sockets(&folder);
+        let found = sockets(&directory);
         let gone: Vec<PathBuf> =
             known.iter().filter(|(path, (id, _))| found.get(*path) != Some(id)).map(|(path, _)| path.clone()).collect();
         for path in gone {
@@ -103,14 +103,14 @@ pub async fn retry_unstaging(kubelet: Arc<Kubelet>) {
     }
 }
 
-fn watch(folder: &Path) -> std::io::Result<FolderWatcher> {
-    std::fs::create_dir_all(folder)?;
+fn watch(directory: &Path) -> std::io::Result<DirectoryWatcher> {
+    std::fs::create_dir_all(directory)?;
     let events = WatchFlags::CREATE | WatchFlags::MOVED_TO | WatchFlags::MOVED_FROM | WatchFlags::DELETE;
-    FolderWatcher::new(folder, events)
+    DirectoryWatcher::new(directory, events)
 }
 
-fn sockets(folder: &Path) -> HashMap<PathBuf, Identity> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn sockets(directory: &Path) -> HashMap<PathBuf, Identity> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
     let sockets = shown.filter_map(|entry| {
         let metadata = entry.metadata().ok().filter(|metadata| metadata.file_type().is_socket())?;
@@ -233,13 +233,13 @@ mod tests {
 
     #[test]
     fn only_sockets_that_are_shown_count() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let bind = |name: &str| std::os::unix::net::UnixListener::bind(folder.path().join(name)).expect("a socket");
+        let directory = tempfile::tempdir().expect("a directory");
+        let bind = |name: &str| std::os::unix::net::UnixListener::bind(directory.path().join(name)).expect("a socket");
         let _listeners = [bind("a.sock"), bind(".hidden.sock")];
-        std::fs::write(folder.path().join("file"), "").expect("written");
-        let first = sockets(folder.path());
-        assert_eq!(first.keys().collect::<Vec<_>>(), [&folder.path().join("a.sock")]);
-        std::fs::remove_file(folder.path().join("a.sock")).expect("removed");
-        assert!(sockets(folder.path()).is_empty());
+        std::fs::write(directory.path().join("file"), "").expect("written");
+        let first = sockets(directory.path());
+        assert_eq!(first.keys().collect::<Vec<_>>(), [&directory.path().join("a.sock")]);
+        std::fs::remove_file(directory.path().join("a.sock")).expect("removed");
+        assert!(sockets(directory.path()).is_empty());
     }
 }

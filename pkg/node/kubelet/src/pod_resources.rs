@@ -20,18 +20,18 @@ use crate::kubelet::Kubelet;
 
 /// Serves until it is dropped.
 pub async fn run(kubelet: Arc<Kubelet>) {
-    let folder = kubelet.config.root_dir.join("pod-resources");
-    let error = match listen(&folder) {
+    let directory = kubelet.config.root_dir.join("pod-resources");
+    let error = match listen(&directory) {
         Ok(listener) => device_plugin::serve(listener, PodResourcesListerServer::new(Lister(kubelet))).await,
         Err(error) => error,
     };
-    tracing::error!(folder = %folder.display(), %error, "cannot serve the list of the devices of pods");
+    tracing::error!(directory = %directory.display(), %error, "cannot serve the list of the devices of pods");
     std::future::pending().await
 }
 
-fn listen(folder: &Path) -> std::io::Result<UnixListener> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o750).create(folder)?;
-    let socket = folder.join(device_plugin::KUBELET_SOCKET);
+fn listen(directory: &Path) -> std::io::Result<UnixListener> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o750).create(directory)?;
+    let socket = directory.join(device_plugin::KUBELET_SOCKET);
     kubelet_volumes::volumes::gone_is_fine(std::fs::remove_file(&socket))?;
     UnixListener::bind(socket)
 }

@@ -23,10 +23,10 @@ pub enum Unmet {
     NothingLeft(&'static str),
     #[error("the cgroup {0} for a reservation does not exist")]
     NoCgroup(String),
-    #[error("--reserved-cpus {reserved}: this machine has the processors {online}")]
+    #[error("--reserved-cpus {reserved}: this machine has the CPUs {online}")]
     NoSuchCpus { reserved: CpuSet, online: CpuSet },
     #[error(
-        "--cpu-manager-policy static needs processors for the system: give --reserved-cpus, or cpu in --kube-reserved"
+        "--cpu-manager-policy static needs CPUs for the system: give --reserved-cpus, or cpu in --kube-reserved"
     )]
     NoReservedCpus,
     #[error("--eviction-soft has {0}, but --eviction-soft-grace-period does not")]

@@ -17,8 +17,8 @@ pub struct Answers {
     pub version: Recent<v1::VersionResponse>,
     /// Each with whether it was imported.
     pub images: Recent<Vec<(v1::Image, bool)>>,
-    /// The folder that contains the images.
-    pub image_folder: Recent<Option<PathBuf>>,
+    /// The directory that contains the images.
+    pub image_directory: Recent<Option<PathBuf>>,
 }
 
 /// An answer that is used for half a minute.

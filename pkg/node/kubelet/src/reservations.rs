@@ -54,7 +54,7 @@ pub struct Reservations {
     /// Existing cgroups that get those amounts as their limits.
     pub kube_cgroup: Option<String>,
     pub system_cgroup: Option<String>,
-    /// Processors that no container gets for itself. If there are any, they replace the `cpu` of both reservations.
+    /// CPUs that no container gets for itself. If there are any, they replace the `cpu` of both reservations.
     pub cpus: CpuSet,
     /// Whether the cgroup of all pods is limited to the rest.
     pub limits_pods: bool,

@@ -18,7 +18,7 @@ pub use allocations::{Allocations, Pending};
 const POD: &str = "pod";
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
-/// The resources of each container by id. Stored in the pod's folder, so that a restart of the kubelet changes nothing.
+/// The resources of each container by id. Stored in the pod's directory, so that a restart of the kubelet changes nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Given {
     path: PathBuf,
@@ -45,8 +45,8 @@ pub struct Progress {
 }
 
 impl Given {
-    pub fn load(pod_folder: &Path) -> Self {
-        let path = pod_folder.join("resources.json");
+    pub fn load(pod_directory: &Path) -> Self {
+        let path = pod_directory.join("resources.json");
         let by_id = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
         Self { path, by_id }
     }
@@ -196,9 +196,9 @@ mod tests {
                 "resources": {"requests": {"cpu": cpu, "memory": memory}}}]}}))
             .expect("a pod")
         };
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let status = PodRuntimeStatus { containers: vec![running("a")], ..Default::default() };
-        let mut given = Given::load(folder.path());
+        let mut given = Given::load(directory.path());
         given.follow(&pod("1", "1Mi"), &status);
         assert!(given.changes(&pod("1000m", "1024Ki"), &status).is_empty());
         let id = "a-id".to_owned();
@@ -206,7 +206,7 @@ mod tests {
         let in_place = vec![Change::InPlace { id: id.clone(), name: name.clone() }];
         assert_eq!(given.changes(&pod("2", "1Mi"), &status), in_place);
         assert_eq!(given.changes(&pod("2", "2Mi"), &status), vec![Change::Restart { id, name }]);
-        assert_eq!(Given::load(folder.path()).changes(&pod("2", "1Mi"), &status), in_place, "kept on disk");
+        assert_eq!(Given::load(directory.path()).changes(&pod("2", "1Mi"), &status), in_place, "kept on disk");
     }
 
     #[test]

@@ -15,15 +15,15 @@ use sha2::{Digest as _, Sha256};
 
 use crate::kubelet::{Kubelet, Source};
 
-/// Reads the folder now and after every change.
-pub async fn run(kubelet: Arc<Kubelet>, folder: PathBuf) {
+/// Reads the directory now and after every change.
+pub async fn run(kubelet: Arc<Kubelet>, directory: PathBuf) {
     let mut known: HashMap<String, Arc<Pod>> = HashMap::new();
-    let watcher = std::fs::create_dir_all(&folder).and_then(|()| PathWatcher::new([&folder]));
+    let watcher = std::fs::create_dir_all(&directory).and_then(|()| PathWatcher::new([&directory]));
     if let Err(error) = &watcher {
-        tracing::error!(folder = %folder.display(), %error, "cannot watch the folder of static pods; ignoring later changes");
+        tracing::error!(directory = %directory.display(), %error, "cannot watch the directory of static pods; ignoring later changes");
     }
     loop {
-        let found = read_folder(&folder, &kubelet.config.node_name);
+        let found = read_directory(&directory, &kubelet.config.node_name);
         for uid in known.keys().filter(|uid| !found.contains_key(*uid)) {
             kubelet.remove(uid);
         }
@@ -42,9 +42,9 @@ pub async fn run(kubelet: Arc<Kubelet>, folder: PathBuf) {
 }
 
 /// The pods by uid. The uid is derived from the content, so a changed manifest is a new pod.
-fn read_folder(folder: &Path, node: &str) -> HashMap<String, Arc<Pod>> {
+fn read_directory(directory: &Path, node: &str) -> HashMap<String, Arc<Pod>> {
     let mut pods = HashMap::new();
-    for path in std::fs::read_dir(folder).into_iter().flatten().flatten().map(|e| e.path()) {
+    for path in std::fs::read_dir(directory).into_iter().flatten().flatten().map(|e| e.path()) {
         let known = path.extension().is_some_and(|e| e == "yaml" || e == "yml" || e == "json");
         if !known {
             continue;

@@ -1,8 +1,8 @@
 //! User namespaces of pods with `hostUsers: false`, in which root is not root on the node.
 //! Follows `k8s.io/kubernetes/pkg/kubelet/userns`.
 //!
-//! Each such pod has a range of 65,536 IDs of its own on the node. The range is recorded only in the pod's folder, in
-//! upstream's format, and is free again once the folder is gone.
+//! Each such pod has a range of 65,536 IDs of its own on the node. The range is recorded only in the pod's directory, in
+//! upstream's format, and is free again once the directory is gone.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use std::process::Command;
 
 use cri::v1;
 use kubelet_base::checkpoint::{read, write_changed};
-use kubelet_volumes::volumes::Folders;
+use kubelet_volumes::volumes::Directories;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -89,25 +89,25 @@ fn unsupported(handler: &str, is_unknown: bool) -> String {
 /// Allocates ranges.
 #[derive(Debug)]
 pub struct UserNamespaces {
-    folders: Folders,
+    directories: Directories,
     /// The available ranges, once known. Locked during each allocation.
     ranges: Mutex<Option<Range<u32>>>,
 }
 
 impl UserNamespaces {
-    pub fn new(folders: Folders) -> Self {
-        Self { folders, ranges: Mutex::default() }
+    pub fn new(directories: Directories) -> Self {
+        Self { directories, ranges: Mutex::default() }
     }
 
-    /// Returns the IDs of the pod with this uid: its existing range, or a free one. The pod's folder must exist.
+    /// Returns the IDs of the pod with this uid: its existing range, or a free one. The pod's directory must exist.
     pub fn of_pod(&self, uid: &str) -> Result<v1::UserNamespace, UserNamespaceError> {
         let mut ranges = self.ranges.lock();
         if let Some(own) = self.read(uid).filter(|own| own.range().is_some()) {
             return Ok(own.for_runtime());
         }
-        let pods = std::fs::read_dir(self.folders.all_pods()).into_iter().flatten().flatten();
+        let pods = std::fs::read_dir(self.directories.all_pods()).into_iter().flatten().flatten();
         let taken: HashSet<u32> =
-            pods.filter_map(|folder| self.read(&folder.file_name().to_string_lossy())?.range()).collect();
+            pods.filter_map(|directory| self.read(&directory.file_name().to_string_lossy())?.range()).collect();
         let all = match ranges.take() {
             Some(known) => known,
             None => ranges_for_pods()?,
@@ -115,13 +115,13 @@ impl UserNamespaces {
         let free = ranges.insert(all).clone().find(|range| !taken.contains(range));
         let free = free.ok_or(UserNamespaceError::Exhausted)?;
         let mappings = Mappings::of_range(free);
-        let written = write_changed(&self.folders.pod(uid).join(FILE), &mappings);
+        let written = write_changed(&self.directories.pod(uid).join(FILE), &mappings);
         written.map_err(UserNamespaceError::Write)?;
         Ok(mappings.for_runtime())
     }
 
     fn read(&self, uid: &str) -> Option<Mappings> {
-        read(&self.folders.pod(uid).join(FILE))
+        read(&self.directories.pod(uid).join(FILE))
     }
 }
 
@@ -176,32 +176,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_distinct_kept_and_free_again_with_the_pods_folder() {
-        let root = tempfile::tempdir().expect("a folder");
-        let folders = Folders::new(root.path());
+    fn ranges_are_distinct_kept_and_free_again_with_the_pods_directory() {
+        let root = tempfile::tempdir().expect("a directory");
+        let directories = Directories::new(root.path());
         let first_id = |uid: &str| {
-            std::fs::create_dir_all(folders.pod(uid)).expect("a folder");
+            std::fs::create_dir_all(directories.pod(uid)).expect("a directory");
             // A new instance each time, like after a restart.
-            let given = UserNamespaces::new(folders.clone()).of_pod(uid).expect("a range");
+            let given = UserNamespaces::new(directories.clone()).of_pod(uid).expect("a range");
             assert_eq!((given.uids.len(), &given.uids), (1, &given.gids));
             assert_eq!((given.uids[0].container_id, given.uids[0].length), (0, 65536));
             given.uids[0].host_id
         };
         assert_eq!((first_id("a"), first_id("b"), first_id("a")), (65536, 2 * 65536, 65536));
-        std::fs::remove_dir_all(folders.pod("a")).expect("removed");
+        std::fs::remove_dir_all(directories.pod("a")).expect("removed");
         assert_eq!((first_id("c"), first_id("d")), (65536, 3 * 65536));
     }
 
     #[test]
-    fn a_folder_cannot_give_a_pod_the_nodes_ids() {
-        let root = tempfile::tempdir().expect("a folder");
-        let folders = Folders::new(root.path());
-        std::fs::create_dir_all(folders.pod("a")).expect("a folder");
+    fn a_directory_cannot_give_a_pod_the_nodes_ids() {
+        let root = tempfile::tempdir().expect("a directory");
+        let directories = Directories::new(root.path());
+        std::fs::create_dir_all(directories.pod("a")).expect("a directory");
         for host_id in [0, 7, u32::MAX - 65535] {
             let mapping = serde_json::json!([{"hostId": host_id, "containerId": 0, "length": 65536}]);
             let text = serde_json::json!({"uidMappings": mapping, "gidMappings": mapping}).to_string();
-            std::fs::write(folders.pod("a").join(FILE), text).expect("written");
-            let given = UserNamespaces::new(folders.clone()).of_pod("a").expect("a range");
+            std::fs::write(directories.pod("a").join(FILE), text).expect("written");
+            let given = UserNamespaces::new(directories.clone()).of_pod("a").expect("a range");
             assert_eq!(given.uids[0].host_id, 65536, "{host_id}");
         }
     }

@@ -92,7 +92,7 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
         admitted: false,
         wake_at: None,
         retry: Backoff::new(RETRY, RETRY_MAX),
-        given: Given::load(&kubelet.folders().pod(pod.uid())),
+        given: Given::load(&kubelet.directories().pod(pod.uid())),
         volumes: PodVolumes::default(),
         recursive_read_only: false,
         resize: Progress::default(),

@@ -9,7 +9,7 @@ use kubelet::{Config, Runtime, containerd};
 
 fn usable() -> bool {
     let on_path = |program: &str| {
-        ["/usr/bin", "/usr/sbin", "/usr/local/bin"].iter().any(|folder| Path::new(folder).join(program).is_file())
+        ["/usr/bin", "/usr/sbin", "/usr/local/bin"].iter().any(|directory| Path::new(directory).join(program).is_file())
     };
     let usable = rustix::process::geteuid().is_root() && on_path("containerd") && on_path("runc");
     if !usable {
@@ -75,11 +75,11 @@ async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
     if !usable() {
         return;
     }
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     let images = data.path().join("images");
     let manifests = data.path().join("manifests");
-    std::fs::create_dir_all(&images).expect("a folder");
-    std::fs::create_dir_all(&manifests).expect("a folder");
+    std::fs::create_dir_all(&images).expect("a directory");
+    std::fs::create_dir_all(&manifests).expect("a directory");
     if !busybox_archive(&images.join("busybox.tar")) {
         return;
     }

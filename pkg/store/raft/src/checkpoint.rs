@@ -201,7 +201,7 @@ impl Checkpoint {
         *self.database.lock() = None;
     }
 
-    /// The folder of all the member's files.
+    /// The directory of all the member's files.
     pub(crate) fn disk(&self) -> &dyn Disk {
         &*self.disk
     }

@@ -12,7 +12,7 @@ use crate::timing::Timing;
 /// Configuration of a member.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The folder of all its files.
+    /// The directory of all its files.
     pub data_dir: PathBuf,
     /// How this member talks to others; none for a single server.
     pub peers: Option<PeerConfig>,
@@ -32,7 +32,7 @@ pub struct Config {
     pub proposals_bytes_max: u32,
     /// How long a proposal waits for its turn, and then again for its commit.
     pub proposal_timeout: Duration,
-    /// How long a read waits for confirmation by a majority.
+    /// How long a read waits for confirmation by a quorum.
     pub read_timeout: Duration,
     /// Size limit of the state including its history, in bytes; 0 for no limit. Writes that would exceed it are
     /// refused.
@@ -102,7 +102,7 @@ pub struct Statistics {
     pub checkpoint_size: u64,
     /// Index of the newest applied log entry.
     pub applied_index: u64,
-    /// How often this member asked a majority, or the leader, for a read index.
+    /// How often this member asked a quorum, or the leader, for a read index.
     pub read_rounds: u64,
     /// Size limit of the state including its history, in bytes; 0 for no limit.
     pub quota_bytes: u64,

@@ -1,4 +1,4 @@
-//! The leader's part of a linearizable read: it finds the index to wait for, and a majority confirms that it still leads.
+//! The leader's part of a linearizable read: it finds the index to wait for, and a quorum confirms that it still leads.
 //!
 //! openraft has a confirmation of its own, which is not safe: it takes the reply to a request in the stream of entries
 //! for a reply to every later request that ends at the same entry. A reply that the network has delayed then confirms a
@@ -44,13 +44,13 @@ impl Core {
             Err(RaftError::APIError(error)) => return Err(ProposeError::NotLeader { leader: Some(error.to_string()) }),
             Err(RaftError::Fatal(error)) => return Err(ProposeError::Stopped(error.to_string())),
         };
-        let is_confirmed = timeout(limit, self.majority_follows(read.committed_leader_id().term)).await;
+        let is_confirmed = timeout(limit, self.quorum_follows(read.committed_leader_id().term)).await;
         if is_confirmed == Ok(true) { Ok(read.index()) } else { Err(unconfirmed()) }
     }
 
-    /// Whether a majority accepts a heartbeat of this term that is sent after the call. While members change, both the old
-    /// and the new majority must.
-    async fn majority_follows(self: &Arc<Self>, term: u64) -> bool {
+    /// Whether a quorum accepts a heartbeat of this term that is sent after the call. While members change, both the old
+    /// and the new quorum must.
+    async fn quorum_follows(self: &Arc<Self>, term: u64) -> bool {
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let ask = |link: Arc<Link>| async move {
             let core = self.clone();
@@ -61,7 +61,7 @@ impl Core {
         let links = members.voter_ids().filter(|id| *id != self.identity.id());
         let mut replies: FuturesUnordered<_> = links.filter_map(|id| self.links.as_ref()?.find(id)).map(ask).collect();
         let mut followers = BTreeSet::from([self.identity.id()]);
-        while !is_majority(&followers, members.membership().get_joint_config()) {
+        while !is_quorum(&followers, members.membership().get_joint_config()) {
             let Some(reply) = replies.next().await else { return false };
             followers.extend(reply);
         }
@@ -93,7 +93,7 @@ impl Core {
     }
 }
 
-fn is_majority(members: &BTreeSet<u64>, groups: &[BTreeSet<u64>]) -> bool {
+fn is_quorum(members: &BTreeSet<u64>, groups: &[BTreeSet<u64>]) -> bool {
     !groups.is_empty() && groups.iter().all(|voters| voters.intersection(members).count() * 2 > voters.len())
 }
 
@@ -104,9 +104,9 @@ mod tests {
     #[test]
     fn a_change_of_members_needs_both_majorities() {
         let groups = [BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3])];
-        assert!(is_majority(&BTreeSet::from([1, 2]), &groups[..1]));
-        assert!(!is_majority(&BTreeSet::from([1, 2]), &groups));
-        assert!(is_majority(&BTreeSet::from([2, 3]), &groups));
-        assert!(!is_majority(&BTreeSet::from([1]), &[]));
+        assert!(is_quorum(&BTreeSet::from([1, 2]), &groups[..1]));
+        assert!(!is_quorum(&BTreeSet::from([1, 2]), &groups));
+        assert!(is_quorum(&BTreeSet::from([2, 3]), &groups));
+        assert!(!is_quorum(&BTreeSet::from([1]), &[]));
     }
 }

@@ -61,7 +61,7 @@ pub(crate) struct Core {
     pub(crate) leads_since: Mutex<Option<Instant>>,
     /// Held during a membership change.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// Read index requests to a majority or to the leader.
+    /// Read index requests to a quorum or to the leader.
     pub(crate) read_rounds: AtomicU64,
     pub(crate) quota: Quota,
     pub(crate) watchman: Arc<Watchman>,
@@ -251,7 +251,7 @@ impl Core {
         let missing: Vec<_> = nodes.keys().filter(|id| failing.contains(id)).map(|id| self.name_of(*id)).collect();
         let of = nodes.len();
         match missing.as_slice() {
-            [] => format!("no majority of its {of} servers elected one in time"),
+            [] => format!("no quorum of its {of} servers elected one in time"),
             names => format!("of its {of} servers, {} cannot be reached", names.join(", ")),
         }
     }

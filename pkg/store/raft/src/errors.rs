@@ -25,7 +25,7 @@ pub enum ProposeError {
         /// The leader, or why none is known.
         leader: Option<String>,
     },
-    /// No majority of the members is reachable. Nothing was written.
+    /// No quorum of the members is reachable. Nothing was written.
     #[error("the store has no leader: {0}")]
     NoQuorum(String),
     /// The requested membership change is not possible, or not now.

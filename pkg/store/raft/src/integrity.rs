@@ -2,8 +2,8 @@
 //!
 //! Every few minutes, and on request, each member asks all others for the digest of the state at its own current
 //! revision. Digests are updated with every change, so this costs one message per member. A member whose digest differs
-//! from the majority's reports it, does not lead if another member can, and gives its state to nobody. Each member
-//! judges only itself. If two members differ and there is no majority, nobody can tell which is right: both continue,
+//! from the quorum's reports it, does not lead if another member can, and gives its state to nobody. Each member
+//! judges only itself. If two members differ and there is no quorum, nobody can tell which is right: both continue,
 //! report it, and give their state to nobody. Once an hour each record is compared with its own digest, a few at a
 //! time.
 
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_of_the_majority_differs() {
+    fn who_is_not_of_the_quorum_differs() {
         let names = |ids: &[u64]| ids.iter().map(|id| format!("n{id}")).collect::<Vec<_>>();
         let same = (names(&[]), false, false);
         for (own, digests, expected) in [

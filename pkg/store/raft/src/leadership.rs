@@ -58,7 +58,7 @@ pub(crate) async fn follow_roster(core: Arc<Core>, roster: watch::Sender<Roster>
 }
 
 impl Core {
-    /// How long this member leads unless a majority confirms it again; `None` if it is no leader.
+    /// How long this member leads unless a quorum confirms it again; `None` if it is no leader.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -74,7 +74,7 @@ impl Core {
         Some(limit.saturating_sub(confirmed.unwrap_or(limit)))
     }
 
-    /// Whether this leader holds back its heartbeats. Without a majority it does so in turns, so that the few members that
+    /// Whether this leader holds back its heartbeats. Without a quorum it does so in turns, so that the few members that
     /// hear it can help to elect another.
     pub(crate) fn pauses_heartbeats(&self) -> bool {
         if self.time_left() != Some(Duration::ZERO) {

@@ -1,7 +1,7 @@
 //! Durable, replicated application of transactions to an [`mvcc::Store`], built on openraft, which only this crate
 //! uses.
 //!
-//! A write is acknowledged when its log entry is on stable storage on a majority and applied. Entries of all concurrent
+//! A write is acknowledged when its log entry is on stable storage on a quorum and applied. Entries of all concurrent
 //! callers go to disk in one frame with one fdatasync. The state is in memory; checkpoints of it go to redb in the
 //! background, with the applied index in the same transaction, and the log before a checkpoint is dropped. A single
 //! server is a group of one from its first start. It needs no timers, so an idle node does nothing.
@@ -10,7 +10,7 @@
 //! that received it has applied it too, so clients can read their writes there. It is sent to a second leader only if
 //! the first certainly did not accept it; otherwise the caller is told that it may still happen. For a read, a member
 //! asks the leader for the index to wait for, once for all its concurrent readers. Only the newest state is asked for:
-//! reads that accept an older one are served locally, even without a majority. Revisions are the same on all members,
+//! reads that accept an older one are served locally, even without a quorum. Revisions are the same on all members,
 //! so a client can continue its watch on another one.
 //!
 //! The crate knows nothing about the meaning of keys and values.

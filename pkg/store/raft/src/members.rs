@@ -17,7 +17,7 @@ use crate::types::{PeerNode, TypeConfig};
 
 /// A member that has been silent this long may be replaced by another with the same name.
 const GIVES_WAY_AFTER: Duration = Duration::from_secs(5);
-/// How long the other members have to show that they would be a majority.
+/// How long the other members have to show that they would be a quorum.
 const SHOW_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two attempts while an earlier change is in progress.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -65,7 +65,7 @@ impl Core {
         metrics.membership_config.nodes().map(describe).collect()
     }
 
-    /// Whether this member is connected to other voters, but to too few for a majority.
+    /// Whether this member is connected to other voters, but to too few for a quorum.
     pub(crate) fn hears_a_minority(&self) -> bool {
         let failing = self.links.as_ref().map(|links| links.failing()).unwrap_or_default();
         let voters: Vec<u64> = self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
@@ -200,13 +200,13 @@ impl Core {
         if !member.voter {
             return self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await;
         }
-        self.rest_is_a_majority(id).await?;
+        self.rest_is_a_quorum(id).await?;
         self.commit(ChangeMembers::RemoveVoters(BTreeSet::from([id]))).await
     }
 
-    /// Whether the other voters would be a majority without this one. They have to answer now; having answered a moment
+    /// Whether the other voters would be a quorum without this one. They have to answer now; having answered a moment
     /// ago is not enough.
-    async fn rest_is_a_majority(&self, without: u64) -> Result<(), ProposeError> {
+    async fn rest_is_a_quorum(&self, without: u64) -> Result<(), ProposeError> {
         let begun = Instant::now();
         let deadline = begun + SHOW_TIMEOUT.max(self.timeouts.election());
         let mut metrics = self.raft.metrics();

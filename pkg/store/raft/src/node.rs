@@ -200,7 +200,7 @@ impl Node {
     }
 
     /// Removes a member for good; it can return only with an empty data directory, as a new member. Refused if the
-    /// others would not be a majority of the remaining group, or if there are no others.
+    /// others would not be a quorum of the remaining group, or if there are no others.
     pub async fn remove_member(&self, id: u64) -> Result<(), ProposeError> {
         self.core.change(Change::Remove { id }).await
     }
@@ -225,7 +225,7 @@ impl Node {
         self.core.leader()
     }
 
-    /// Follows whether this member leads. A leader that no majority answers any more stops being one after an
+    /// Follows whether this member leads. A leader that no quorum answers any more stops being one after an
     /// election timeout. The channel closes when the member stops.
     pub fn leadership(&self) -> watch::Receiver<bool> {
         let (sender, receiver) = watch::channel(self.core.time_left().is_some_and(|left| !left.is_zero()));
@@ -261,7 +261,7 @@ impl Node {
         &self.core.store
     }
 
-    /// Writes a transaction to the log of a majority, applies it and returns the outcome. Works on any member: the
+    /// Writes a transaction to the log of a quorum, applies it and returns the outcome. Works on any member: the
     /// leader does the write, and the call returns when this member has applied it too. During an election it waits for
     /// up to ten seconds. A transaction that may have reached one leader is never sent to another.
     pub async fn propose(&self, transaction: &Transaction) -> Result<Outcome, ProposeError> {

@@ -188,15 +188,15 @@ mod tests {
 
     #[test]
     fn what_is_written_is_seen_and_the_directory_stays_as_it_is() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let content: Vec<u8> = (0..10_000).map(|at| (at % 251) as u8).collect();
-        std::fs::write(folder.path().join("a"), &content).unwrap();
-        std::fs::write(folder.path().join("b"), "b").unwrap();
+        std::fs::write(directory.path().join("a"), &content).unwrap();
+        std::fs::write(directory.path().join("b"), "b").unwrap();
         let copy = tempfile::tempdir().unwrap();
         std::fs::write(copy.path().join("a"), &content).unwrap();
         std::fs::write(copy.path().join("b"), "b").unwrap();
         let disks: [Box<dyn Disk>; 2] =
-            [Box::new(OverlayDisk::new(folder.path().to_owned())), Box::new(RealDisk::new(copy.path().to_owned()))];
+            [Box::new(OverlayDisk::new(directory.path().to_owned())), Box::new(RealDisk::new(copy.path().to_owned()))];
         // Both disks get the same operations and must show the same content.
         let seen = disks.map(|disk| {
             let file = disk.open("a", false).unwrap();
@@ -220,8 +220,8 @@ mod tests {
             (names, all, new, past, disk.open("a", false).unwrap_err().kind())
         });
         assert!(seen[0] == seen[1]);
-        assert_eq!(std::fs::read(folder.path().join("a")).unwrap(), content);
-        assert_eq!(std::fs::read(folder.path().join("b")).unwrap(), b"b");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2);
+        assert_eq!(std::fs::read(directory.path().join("a")).unwrap(), content);
+        assert_eq!(std::fs::read(directory.path().join("b")).unwrap(), b"b");
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 2);
     }
 }

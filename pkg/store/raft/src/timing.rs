@@ -1,6 +1,6 @@
 //! Timeouts that follow the delays of the disk, the network and the scheduler.
 //!
-//! Each member measures for itself. Only progress depends on the result: a majority confirms every write and every
+//! Each member measures for itself. Only progress depends on the result: a quorum confirms every write and every
 //! consistent read, so members may have different timeouts.
 
 use std::time::{Duration, Instant};

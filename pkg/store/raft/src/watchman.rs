@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 pub struct Integrity {
     /// The revision that was last compared; 0 before the first comparison.
     pub revision: u64,
-    /// Names of the members whose state differs from the majority's, or of all that differ if there is no majority.
+    /// Names of the members whose state differs from the quorum's, or of all that differ if there is no quorum.
     pub differing: Vec<String>,
     /// This member is among them.
     pub own: bool,
-    /// There is no majority, so nobody can tell which state is right.
+    /// There is no quorum, so nobody can tell which state is right.
     pub unclear: bool,
     /// The damage found in this member's memory, if any.
     pub damaged: Option<String>,
@@ -26,7 +26,7 @@ impl Integrity {
 
     /// A description of what is wrong with this member.
     pub fn problem(&self) -> Option<String> {
-        const REMEDY: &str = "remove it with `coracle server remove` and let it join again with an empty folder";
+        const REMEDY: &str = "remove it with `coracle server remove` and let it join again with an empty directory";
         if let Some(damaged) = &self.damaged {
             return Some(format!("memory corruption on this server: {damaged}; restart it on a healthy machine"));
         }
@@ -113,7 +113,7 @@ impl Watchman {
             None if known.differing != before.1 && !known.differing.is_empty() => tracing::error!(
                 revision = known.revision,
                 differing = known.differing.join(", "),
-                "other servers' states differ from the majority's"
+                "other servers' states differ from the quorum's"
             ),
             None => {}
         }

@@ -167,7 +167,7 @@ fn resident_mib() -> usize {
         / 1024
 }
 
-/// Processor time in clock ticks, and disk syncs, during two idle seconds.
+/// CPU time in clock ticks, and disk syncs, during two idle seconds.
 async fn idle(store: &Storage) {
     let ticks = || {
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();

@@ -49,7 +49,7 @@ impl Storage {
         self.node().leader()
     }
 
-    /// Follows whether this server leads. A leader that no majority answers any more stops being one after an
+    /// Follows whether this server leads. A leader that no quorum answers any more stops being one after an
     /// election timeout. The channel closes when the store does.
     pub fn leadership(&self) -> watch::Receiver<bool> {
         self.node().leadership()
@@ -153,7 +153,7 @@ impl Storage {
         self.store().watch(b"/", after)
     }
 
-    /// Removes a server for good; works on any server. Refused if the others would not be a majority, or if there are
+    /// Removes a server for good; works on any server. Refused if the others would not be a quorum, or if there are
     /// no others.
     pub async fn remove_member(&self, id: u64) -> Result<(), StorageError> {
         self.node().remove_member(id).await.map_err(changed)

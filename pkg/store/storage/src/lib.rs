@@ -2,7 +2,7 @@
 //! Follows `k8s.io/apiserver/pkg/storage`.
 //!
 //! Guarantees for callers:
-//! - A successful write is on stable storage on a majority of the servers. Every later read on the same server sees it,
+//! - A successful write is on stable storage on a quorum of the servers. Every later read on the same server sees it,
 //!   and on any other server after a [`Storage::read_barrier`]. A write that failed did not happen, unless the error is
 //!   [`StorageError::Unconfirmed`].
 //! - Each write has its own revision, which is part of the object's bytes. Revisions are assigned nowhere else.

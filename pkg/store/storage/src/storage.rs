@@ -19,7 +19,7 @@ const ENTRIES_KEPT: u64 = 8192;
 /// Configuration of the store.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The folder of all its files.
+    /// The directory of all its files.
     pub data_dir: PathBuf,
     /// Memory limit for recent changes, which determines how far back watches and exact reads can start.
     pub history_bytes_max: usize,
@@ -267,7 +267,7 @@ impl Storage {
     }
 
     /// Returns when reads show every write that was acknowledged on any server before the call. Free on a single
-    /// server; in a group, all concurrent callers share one request to the leader. Fails if no majority of the servers
+    /// server; in a group, all concurrent callers share one request to the leader. Fails if no quorum of the servers
     /// is reachable; the state here can still be read, but may be outdated.
     pub async fn read_barrier(&self) -> Result<(), StorageError> {
         self.inner.node.read_barrier().await.map_err(|error| StorageError::from_read(&error))

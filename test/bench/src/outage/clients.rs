@@ -42,7 +42,7 @@ pub struct Request {
 
 /// The pods and servers on machines that stay on. They take turns.
 pub struct Survivors {
-    /// Folders in `/proc`.
+    /// Directories in `/proc`.
     pub pods: Vec<PathBuf>,
     pub server_ips: Vec<String>,
 }

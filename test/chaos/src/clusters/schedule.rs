@@ -26,7 +26,7 @@ pub fn of_seed(seed: u64) -> Vec<(u64, Step)> {
     let mut planner = Planner { random: StdRng::seed_from_u64(seed), steps: Vec::new() };
     let incidents: [fn(&mut Planner, u64); 10] = [
         Planner::blackout,
-        Planner::lost_majority,
+        Planner::lost_quorum,
         Planner::written_off,
         |planner, at| planner.anywhere(Fault::PowerCut, at, 2..40),
         |planner, at| planner.anywhere(Fault::NetworkCut, at, GRACE + 2..GRACE + 8),
@@ -65,7 +65,7 @@ impl Planner {
         }
     }
 
-    fn lost_majority(&mut self, at: u64) {
+    fn lost_quorum(&mut self, at: u64) {
         let survivor = self.random.random_range(0..SERVERS);
         let mut faults = [Fault::PowerCut, Fault::PowerCut, Fault::NetworkCut, Fault::Freeze];
         faults.shuffle(&mut self.random);

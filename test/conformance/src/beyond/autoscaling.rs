@@ -27,7 +27,7 @@ fn busy() -> Value {
     with(shell(&format!("{hold}; {work}")), json!({"resources": resources}))
 }
 
-/// Processor nanoseconds and memory of the container's control group, in version 1 or 2.
+/// CPU nanoseconds and memory of the container's control group, in version 1 or 2.
 async fn group(cluster: &Cluster) -> anyhow::Result<(i64, i64)> {
     const VERSION_2: &str = "grep ^usage_usec cpu.stat; cat memory.current; grep ^inactive_file memory.stat";
     const VERSION_1: &str =

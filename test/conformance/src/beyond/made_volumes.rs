@@ -23,7 +23,7 @@ fn memory(limit: Value, size: u64) -> Case {
     Case::new("one").mounts("/volume", volume).asks(size_of, kibibytes.to_string())
 }
 
-/// Folders in memory, on disk and of a ConfigMap, then the folder with the ConfigMap's files, and a file.
+/// Directories in memory, on disk and of a ConfigMap, then the directory with the ConfigMap's files, and a file.
 fn case(group: &str, modes: [&str; 5]) -> Case {
     let expected: Vec<String> = modes.iter().map(|mode| format!("{mode} 0:{group}")).collect();
     Case::new("one")

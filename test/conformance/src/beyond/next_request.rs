@@ -54,7 +54,7 @@ async fn has_the_new_quota(cluster: &Cluster) -> anyhow::Result<()> {
     let quotas = cluster.of(RESOURCE_QUOTA);
     let maps = cluster.of(CONFIG_MAP);
     // The quota would refuse it.
-    maps.until("kube-root-ca.crt", "every namespace MUST get the authority", |_| true).await?;
+    maps.until("kube-root-ca.crt", "every namespace MUST get the CA", |_| true).await?;
     for round in 0..ROUNDS {
         let map = named(&format!("round-{round}"));
         quotas.create(&json!({"metadata": {"name": "none"}, "spec": {"hard": {"configmaps": "0"}}})).await?;

@@ -164,7 +164,7 @@ async fn pod_certificate_request(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn trust_bundle(cluster: &Cluster) -> anyhow::Result<()> {
     let map = cluster.of(CONFIG_MAP).until("kube-root-ca.crt", "every namespace has it", |_| true).await?;
-    let bundle = map["data"]["ca.crt"].as_str().context("the cluster's authority")?;
+    let bundle = map["data"]["ca.crt"].as_str().context("the cluster's CA")?;
     Operations::of(TRUST_BUNDLE, json!({"spec": {"trustBundle": bundle}})).run(cluster).await
 }
 

@@ -153,7 +153,7 @@ async fn resources(cluster: &Cluster) -> anyhow::Result<()> {
 /// A container without limits can use the whole node.
 async fn resources_of_the_node(cluster: &Cluster) -> anyhow::Result<()> {
     let nodes = cluster.of(NODE).items("").await?;
-    let cpu = nodes[0]["status"]["allocatable"]["cpu"].as_str().context("a node MUST have processors")?.to_owned();
+    let cpu = nodes[0]["status"]["allocatable"]["cpu"].as_str().context("a node MUST have CPUs")?.to_owned();
     let print = shell("echo $CPU_LIMIT; [ $MEMORY_LIMIT -gt 1000000 ] && echo much");
     run(cluster, with(print, json!({"env": resource_variables()})), json!({})).await?;
     let output = log(cluster, "one").await?;

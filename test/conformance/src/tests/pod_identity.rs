@@ -16,18 +16,18 @@ use crate::samples::EXTENSION;
 
 tests!(pod_identity: api_token, automount, projected_token, issuer_discovery);
 
-/// The folder with a pod's credentials for the API server.
-const FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The directory with a pod's credentials for the API server.
+const DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 async fn api_token(cluster: &Cluster) -> anyhow::Result<()> {
     let case = Case::new("one").set("spec", "automountServiceAccountToken", json!(true));
-    let case = case.shows(format!("cat {FOLDER}/token")).beside().shows(format!("cat {FOLDER}/ca.crt"));
-    let texts = case.beside().shows(format!("cat {FOLDER}/namespace")).texts(cluster).await?;
+    let case = case.shows(format!("cat {DIRECTORY}/token")).beside().shows(format!("cat {DIRECTORY}/ca.crt"));
+    let texts = case.beside().shows(format!("cat {DIRECTORY}/namespace")).texts(cluster).await?;
     let [token, authority, namespace] = texts.as_slice() else { anyhow::bail!("three containers, not {texts:?}") };
     authenticated(cluster, token, "default", &[]).await?;
     let map = cluster.of(CONFIG_MAP).get("kube-root-ca.crt").await?;
     let expected = map["data"]["ca.crt"].as_str().unwrap_or_default().trim_end();
-    ensure!(authority == expected, "the root authority MUST be that of the namespace: {authority}");
+    ensure!(authority == expected, "the root CA MUST be that of the namespace: {authority}");
     ensure!(*namespace == cluster.unique, "the namespace MUST be the pod's own: {namespace:?}");
     Ok(())
 }
@@ -45,7 +45,7 @@ async fn automount(cluster: &Cluster) -> anyhow::Result<()> {
         Case::new(&format!("{account}-{pod}"))
             .set("spec", "serviceAccountName", json!(format!("account-{account}")))
             .set("spec", "automountServiceAccountToken", json!(of_pod))
-            .asks(format!("[ -e {FOLDER}/token ] && echo mounted || echo not mounted"), expected)
+            .asks(format!("[ -e {DIRECTORY}/token ] && echo mounted || echo not mounted"), expected)
     });
     try_join_all(cases.map(async |case| case.run(cluster).await)).await.map(drop)
 }
@@ -63,11 +63,11 @@ async fn projected_token(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// A pod requests the issuer's documents from the API server, and its own token matches them.
 async fn issuer_discovery(cluster: &Cluster) -> anyhow::Result<()> {
-    let get = format!("/extension get --header \"Authorization: Bearer $(cat {FOLDER}/token)\"");
+    let get = format!("/extension get --header \"Authorization: Bearer $(cat {DIRECTORY}/token)\"");
     let configuration = format!("{get} https://kubernetes.default.svc/.well-known/openid-configuration");
     let keys = format!("{get} $({configuration} | sed 's/.*\"jwks_uri\":\"\\([^\"]*\\)\".*/\\1/')");
     let case = Case::new("one").image(EXTENSION).set("spec", "automountServiceAccountToken", json!(true));
-    let texts = case.shows(format!("cat {FOLDER}/token")).shows(configuration).shows(keys).texts(cluster).await?;
+    let texts = case.shows(format!("cat {DIRECTORY}/token")).shows(configuration).shows(keys).texts(cluster).await?;
     let lines: Vec<&str> = texts.iter().flat_map(|text| text.lines()).collect();
     let [token, configuration, keys] = lines[..] else { anyhow::bail!("a token and two documents, not {lines:?}") };
     let configuration: Value = serde_json::from_str(configuration)?;

@@ -13,8 +13,8 @@ const ROOT: u32 = 0;
 const USER: u32 = 1001;
 
 cases! { scratch_volumes(cluster):
-    disk: folder(DISK);
-    memory: folder(MEMORY);
+    disk: directory(DISK);
+    memory: directory(MEMORY);
     disk_0644_root: file(DISK, ROOT, "0644", "-rw-r--r--");
     disk_0644_user: file(DISK, USER, "0644", "-rw-r--r--");
     disk_0666_root: file(DISK, ROOT, "0666", "-rw-rw-rw-");
@@ -30,9 +30,9 @@ cases! { scratch_volumes(cluster):
     shared: shared();
 }
 
-/// A folder that is writable for everyone. A memory volume must be a separate file system. On disk any file system will
+/// A directory that is writable for everyone. A memory volume must be a separate file system. On disk any file system will
 /// do, although upstream's descriptions mention tmpfs there, too.
-fn folder(medium: &str) -> Case {
+fn directory(medium: &str) -> Case {
     let case = Case::new("one").mounts("/volume", json!({"emptyDir": {"medium": medium}}));
     if medium == MEMORY {
         // The sticky bit protects users' files from each other.
@@ -45,7 +45,7 @@ fn folder(medium: &str) -> Case {
 /// Checks a file that the container creates with this mode.
 fn file(medium: &str, user: u32, mode: &str, shown: &str) -> Case {
     let make = format!("echo new > /volume/file && chmod {mode} /volume/file");
-    folder(medium).user(user).asks(make, "").reads("/volume/file", &format!("{shown} {user}:0"), "new")
+    directory(medium).user(user).asks(make, "").reads("/volume/file", &format!("{shown} {user}:0"), "new")
 }
 
 /// One container waits for a file that another one writes.

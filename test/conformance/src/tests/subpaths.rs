@@ -14,7 +14,7 @@ tests!(subpaths: expanded, written_to, absolute, outside, mended);
 /// Time in which a container would start.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// A container with a volume at `/whole`, and at `/part` the folder of it that `SUBPATH` names.
+/// A container with a volume at `/whole`, and at `/part` the directory of it that `SUBPATH` names.
 fn container(script: &str, variable: Value) -> Value {
     let mounts = json!([
         {"name": "data", "mountPath": "/part", "subPathExpr": "$(SUBPATH)"}, {"name": "data", "mountPath": "/whole"},
@@ -30,7 +30,7 @@ fn volume() -> Value {
 async fn succeeds(cluster: &Cluster, script: &str) -> anyhow::Result<()> {
     let name = json!({"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}});
     let pod = run(cluster, container(script, name), volume()).await?;
-    must(pod["status"]["phase"] == "Succeeded", "the folder MUST be named after the pod", status(&pod))
+    must(pod["status"]["phase"] == "Succeeded", "the directory MUST be named after the pod", status(&pod))
 }
 
 async fn expanded(cluster: &Cluster) -> anyhow::Result<()> {

@@ -82,7 +82,7 @@ fn move_in(families: Families, [vip, service, last]: [&'static str; 3]) -> anyho
         for (what, fail) in failures {
             step(what, || moves_on(servers, (vip, &target, &service_url), fail))?;
         }
-        step("the last server serves without a majority", || last_server_serves(servers, vip, service))
+        step("the last server serves without a quorum", || last_server_serves(servers, vip, service))
     })
 }
 
@@ -177,14 +177,14 @@ fn last_server_serves(servers: &mut [Host], vip: &str, service: &str) -> anyhow:
     let k = last.kubectl()?;
     let refuses = |query: &str| {
         let answer = k.run(&format!("get --raw '/api/v1/namespaces?resourceVersion=0{query}'"));
-        ensure!(answer.is_err_and(|error| format!("{error:#}").contains("cannot reach a majority")), "no refusal");
+        ensure!(answer.is_err_and(|error| format!("{error:#}").contains("cannot reach a quorum")), "no refusal");
         Ok(())
     };
     lost.iter_mut().try_for_each(Host::unplug)?;
     serves("the loss")?;
     eventually(LIMIT, || refuses("&watch=true&timeoutSeconds=60"))?;
     k.run("get --raw '/api/v1/namespaces?resourceVersion=0'")?;
-    ensure!(k.run("get --raw /readyz").is_err(), "ready without a majority");
+    ensure!(k.run("get --raw /readyz").is_err(), "ready without a quorum");
 
     last.reboot()?;
     last.relaunch()?;

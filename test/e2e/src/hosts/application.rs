@@ -48,7 +48,7 @@ pub fn leader(server: &Host) -> anyhow::Result<usize> {
 #[derive(Debug, PartialEq)]
 pub struct PodProcess {
     pub pod: String,
-    /// Its folder in `/proc`.
+    /// Its directory in `/proc`.
     pub proc_dir: PathBuf,
 }
 

@@ -67,7 +67,7 @@ fn scheduled(host: &Host) -> anyhow::Result<()> {
     })
 }
 
-/// Saving fails because the snapshot folder is a file.
+/// Saving fails because the snapshot directory is a file.
 fn failing(host: &Host, k: &Kubectl) -> anyhow::Result<()> {
     host.run("mv /var/lib/coracle/snapshots /var/lib/coracle/kept")?;
     host.run("touch /var/lib/coracle/snapshots")?;
@@ -100,7 +100,7 @@ fn saved(host: &Host) -> anyhow::Result<String> {
 
 /// The path of a host's file as seen from outside.
 fn outside(host: &Host, file: &str) -> anyhow::Result<PathBuf> {
-    let within = Path::new(file).strip_prefix("/var/lib/coracle").context("a file in the data folder")?;
+    let within = Path::new(file).strip_prefix("/var/lib/coracle").context("a file in the data directory")?;
     Ok(host.dir.join("data").join(within))
 }
 
@@ -191,7 +191,7 @@ pub fn reset() -> anyhow::Result<()> {
         let token = hosts[0].token()?;
         hosts[0].power_off()?;
         hosts[1].power_off()?;
-        ensure!(k.run("--request-timeout=5s create configmap refused").is_err(), "written without a majority");
+        ensure!(k.run("--request-timeout=5s create configmap refused").is_err(), "written without a quorum");
         hosts[2].kill()?;
 
         step("the third is reset", || {

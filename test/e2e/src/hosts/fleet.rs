@@ -73,9 +73,9 @@ fn archives() -> anyhow::Result<(String, String)> {
     let other = work_dir().join("other-build");
     fs::write(&other, [fs::read(binary())?, vec![0]].concat())?;
     shell(&format!("chmod +x {}", other.display()))?;
-    let pack = |folder: &str, program: PathBuf| {
-        let sum = pack_program(&work_dir().join(folder), &program)?;
-        anyhow::Ok(format!("{folder}/{}", sum.split_whitespace().last().unwrap_or_default()))
+    let pack = |directory: &str, program: PathBuf| {
+        let sum = pack_program(&work_dir().join(directory), &program)?;
+        anyhow::Ok(format!("{directory}/{}", sum.split_whitespace().last().unwrap_or_default()))
     };
     Ok((pack("old", std::env::var_os(PREVIOUS).map_or(other, PathBuf::from))?, pack("new", binary())?))
 }
@@ -264,11 +264,11 @@ fn interrupted(hosts: &[Host]) -> anyhow::Result<()> {
 
 /// The others join it in runs that are killed.
 fn adopted(hosts: &[Host], archive: &str) -> anyhow::Result<()> {
-    let folder = work_dir().join("unpacked");
-    fs::create_dir_all(&folder)?;
-    shell(&format!("tar -C {} --strip-components=1 -xzf {}/{archive}", folder.display(), work_dir().display()))?;
+    let directory = work_dir().join("unpacked");
+    fs::create_dir_all(&directory)?;
+    shell(&format!("tar -C {} --strip-components=1 -xzf {}/{archive}", directory.display(), work_dir().display()))?;
     let path = "/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin";
-    hosts[1].run(&format!("env PATH={path} {}/install.sh server --node-name=by-hand", folder.display()))?;
+    hosts[1].run(&format!("env PATH={path} {}/install.sh server --node-name=by-hand", directory.display()))?;
     let k = hosts[1].kubectl()?;
     k.run("create configmap kept")?;
     interrupted(hosts)?;

@@ -21,7 +21,7 @@ struct Registries {
     of_nodes: Registry,
     /// Pods bring a pull secret.
     of_pods: Registry,
-    /// The nodes expect another authority.
+    /// The nodes expect another CA.
     untrusted: Registry,
 }
 
@@ -41,12 +41,12 @@ pub fn stay_available() -> anyhow::Result<()> {
             ("of-nodes", format!("{}/app:1", registries.of_nodes.address), false),
             ("private", private.clone(), true),
         ];
-        step("mirrors, logins and a private authority work", || {
+        step("mirrors, logins and a private CA work", || {
             k.run("cordon server-1")?;
             deployments.iter().try_for_each(|(name, image, has_secret)| deploy(&k, name, image, *has_secret))?;
             k.run("wait --for=condition=Available deployment --all --timeout=90s").map(drop)
         })?;
-        step("a wrong authority has a clear Event", || {
+        step("a wrong CA has a clear Event", || {
             fails(
                 &k,
                 "untrusted",

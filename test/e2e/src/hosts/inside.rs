@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use super::groups::{Hierarchy, LEAF};
 use crate::host::shell;
 
-/// Environment variables that turn this program into a host's first process: the host's folder and name.
+/// Environment variables that turn this program into a host's first process: the host's directory and name.
 pub const DIR: &str = "CORACLE_E2E_HOST_DIR";
 pub const NAME: &str = "CORACLE_E2E_HOST_NAME";
 

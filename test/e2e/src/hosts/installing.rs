@@ -60,9 +60,9 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
             host.run(&programs.join("coracle-uninstall").display().to_string())?;
             let left = traces(host)?;
             ensure!(left.is_empty(), "left: {left:#?}");
-            for folder in ["/var/lib/coracle", "/etc/coracle"] {
-                let inside = host.run(&format!("ls -A {folder}"))?;
-                ensure!(inside.is_empty(), "{folder} has {inside}");
+            for directory in ["/var/lib/coracle", "/etc/coracle"] {
+                let inside = host.run(&format!("ls -A {directory}"))?;
+                ensure!(inside.is_empty(), "{directory} has {inside}");
             }
             let programs: Vec<_> = fs::read_dir(&programs)?.flatten().map(|file| file.file_name()).collect();
             ensure!(programs.is_empty(), "programs: {programs:?}");
@@ -92,7 +92,7 @@ metadata: {name: everything}
 spec: {type: NodePort, selector: {app: everything}, ports: [{port: 80, targetPort: 8080}]}
 ";
 
-/// Packs a release archive in the folder `dist`. Returns its checksum and name.
+/// Packs a release archive in the directory `dist`. Returns its checksum and name.
 pub(super) fn pack(dist: &Path) -> anyhow::Result<String> {
     pack_program(dist, &binary())
 }
@@ -107,14 +107,14 @@ pub(super) fn pack_program(dist: &Path, program: &Path) -> anyhow::Result<String
     crate::host::shell(&format!("find {} -name *.sha256 -exec cat {{}} +", dist.display()))
 }
 
-/// Packs a release and installs it below `root`, as a package would. Returns the folder of the unpacked archive.
+/// Packs a release and installs it below `root`, as a package would. Returns the directory of the unpacked archive.
 fn install(host: &Host, root: &Path) -> anyhow::Result<PathBuf> {
     let dist = crate::host::work_dir().join("dist");
     let sum = pack(&dist)?;
     let unpack = format!("tar -C {0} -xzf {0}/{1}", dist.display(), sum.split_whitespace().last().unwrap_or_default());
     crate::host::shell(&unpack)?;
     let unpacked = fs::read_dir(&dist)?.flatten().map(|entry| entry.path()).find(|path| path.is_dir());
-    let unpacked = unpacked.context("the archive has a folder")?;
+    let unpacked = unpacked.context("the archive has a directory")?;
     ensure!(pack(&dist)? == sum, "two archives of one commit differ");
     let script = unpacked.join("install.sh");
     let refused = host.command(&script).output()?;
@@ -157,34 +157,34 @@ fn install(host: &Host, root: &Path) -> anyhow::Result<PathBuf> {
 
 /// When the program does not start on a machine, one line of the error names the actual cause.
 fn names_causes(host: &Host, unpacked: &Path) -> anyhow::Result<()> {
-    let folder = crate::host::work_dir().join("foreign");
-    fs::create_dir_all(&folder)?;
-    fs::copy(unpacked.join("install.sh"), folder.join("install.sh"))?;
+    let directory = crate::host::work_dir().join("foreign");
+    fs::create_dir_all(&directory)?;
+    fs::copy(unpacked.join("install.sh"), directory.join("install.sh"))?;
     for (said, part) in [
         ("/lib/libc.so.6: version `GLIBC_2.34' not found (required by ./coracle)", "glibc 2.34 or newer"),
         ("./coracle: cannot execute binary file: Exec format error", "another architecture"),
         ("sh: ./coracle: not found", "glibc, which this distribution does not have"),
         ("./coracle: Permission denied", "noexec"),
     ] {
-        let program = folder.join("coracle");
+        let program = directory.join("coracle");
         fs::write(&program, format!("#!/bin/sh\ncat <<'TEXT' >&2\n{said}\nTEXT\nexit 1\n"))?;
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
-        let output = host.command(&folder.join("install.sh")).env("DESTDIR", folder.join("root")).output()?;
+        let output = host.command(&directory.join("install.sh")).env("DESTDIR", directory.join("root")).output()?;
         let why = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(!output.status.success() && why.lines().count() == 1 && why.contains(part), "{said}: {why}");
     }
     Ok(())
 }
 
-/// Installs with a stand-in for systemctl that records its arguments. Empty file systems cover the machine's folders in
+/// Installs with a stand-in for systemctl that records its arguments. Empty file systems cover the machine's directories in
 /// this host's mount namespace.
 fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     let asked = crate::host::work_dir().join("asked");
     let stand_in = format!("#!/bin/sh\necho \"$@\" >>{}\ncase $1 in show) echo 0 ;; esac\n", asked.display());
     host.stand_in("systemctl", &stand_in)?;
     let covered = ["/etc/systemd/system", "/usr/local/bin"];
-    for folder in covered {
-        host.run(&format!("mount -t tmpfs -o size=1g covered {folder}"))?;
+    for directory in covered {
+        host.run(&format!("mount -t tmpfs -o size=1g covered {directory}"))?;
     }
     host.run("mkdir -p /run/systemd/system")?;
     let install = |arguments: &[&str]| host.command(script).args(arguments).env_remove("DESTDIR").output();
@@ -205,7 +205,7 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
             ensure!(asked.lines().any(|line| line == part), "{round} did not ask for {part:?}: {asked}");
         }
     }
-    ensure!(install(&["server", "--data-dir=/run/moved"])?.status.success(), "another data folder");
+    ensure!(install(&["server", "--data-dir=/run/moved"])?.status.success(), "another data directory");
     host.run("mkdir -p /run/moved/server/db")?;
     refuses(&["server"], "the data is in /run/moved")?;
     ensure!(host.coracle("settings --get data-dir")? == "/run/moved", "the refused upgrade changed the service");
@@ -224,8 +224,8 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     refused?;
     host.run("rm -rf /run/systemd /run/by-hand /run/moved")?;
     host.remove_stand_in("systemctl")?;
-    for folder in covered {
-        host.run(&format!("umount {folder}"))?;
+    for directory in covered {
+        host.run(&format!("umount {directory}"))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! All keys and authorities of three servers and two agents are replaced while clients use the cluster.
+//! All keys and CAs of three servers and two agents are replaced while clients use the cluster.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ pub fn replaced() -> anyhow::Result<()> {
         step("a server is killed while Secrets get a new key", || interrupted(hosts))?;
         let leaked = hosts[0].dir.join("leaked.yaml");
         fs::copy(hosts[0].kubeconfig_at(&hosts[0].address)?, &leaked)?;
-        step("certificates and authorities are replaced under load", || {
+        step("certificates and CAs are replaced under load", || {
             under_load(hosts, || {
                 for command in ["rotate", "rotate-service-account-key", "rotate-ca", "check"] {
                     hosts[1].coracle(&format!("certificate {command}"))?;
@@ -95,7 +95,7 @@ fn interrupted(hosts: &mut [Host]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `work` while clients ask the Ingress, and write through each server with the token and the authority of a pod that
+/// Runs `work` while clients ask the Ingress, and write through each server with the token and the CA of a pod that
 /// has read them only once. No request may fail.
 fn under_load(hosts: &[Host], work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;

@@ -1,5 +1,5 @@
 //! Runs several scenarios at once, because they wait more than they work. Each has its own process, namespaces, hosts
-//! and folder.
+//! and directory.
 
 use std::num::NonZero;
 use std::time::Instant;

@@ -145,8 +145,8 @@ fn reboot(host: &Host) -> anyhow::Result<()> {
 }
 
 fn script(name: &str) -> String {
-    let folder = fs::canonicalize(repository().join("hack/service")).unwrap_or_default();
-    folder.join(name).display().to_string()
+    let directory = fs::canonicalize(repository().join("hack/service")).unwrap_or_default();
+    directory.join(name).display().to_string()
 }
 
 const LAST_AND_FIRST: &str = "

@@ -1,4 +1,4 @@
-//! Machines miss a replacement of the authorities, or a restore takes one back. They say so, and return with a token.
+//! Machines miss a replacement of the CAs, or a restore takes one back. They say so, and return with a token.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -14,7 +14,7 @@ use super::together::{hosts, step};
 use crate::kubectl::eventually;
 
 const LIMIT: Duration = Duration::from_secs(90);
-const REPLACED: &str = "authorities were replaced";
+const REPLACED: &str = "CAs were replaced";
 const NEW_TOKEN: &str = "needs a new token";
 
 /// The first agent is stopped during the rotation, and the second is cut off. The second server was removed before.
@@ -29,7 +29,7 @@ pub fn end_with_a_token() -> anyhow::Result<()> {
         hosts[0].coracle(&format!("token delete {deleted}"))?;
         hosts[2].terminate()?;
         hosts[3].unplug()?;
-        step("the authorities are replaced by force", || hosts[0].coracle("certificate rotate-ca --force"))?;
+        step("the CAs are replaced by force", || hosts[0].coracle("certificate rotate-ca --force"))?;
         step("a stopped agent says that it needs a token", || {
             refuses_to_start(&mut hosts[2], &agent)?;
             refused(&hosts[2], &format!("{agent} -t {deleted}"), &[REPLACED, NEW_TOKEN, "does not help"])
@@ -49,7 +49,7 @@ pub fn end_with_a_token() -> anyhow::Result<()> {
             let token = hosts[1].coracle("token rotate")?;
             eventually(LIMIT, || Some(hosts[0].token()?).filter(|own| *own == token).context("it has the old one"))
         })?;
-        step("a restore brings the old authorities back", || {
+        step("a restore brings the old CAs back", || {
             hosts[..3].iter_mut().try_for_each(Host::terminate)?;
             hosts[0].coracle(&format!("snapshot restore {}", saved.split(' ').next().unwrap_or_default()))?;
             hosts[0].relaunch()?;

@@ -16,7 +16,7 @@ use crate::host::{self, repository};
 use crate::kubectl::eventually;
 
 const LIMIT: Duration = Duration::from_secs(90);
-/// The reader's working folder, which contains the release archive.
+/// The reader's working directory, which contains the release archive.
 const HOME: &str = "/run/reader";
 /// Blocks that other commands test: they build this program and start this test.
 const ELSEWHERE: &[(&str, &str)] = &[("README.md", "Run it")];
@@ -51,7 +51,7 @@ is_ready() {
     esac >/dev/null 2>&1
 }
 start() {
-    # A system without systemd has no such folder, and this one has none to make control groups.
+    # A system without systemd has no such directory, and this one has none to make control groups.
     rm -rf /run/systemd
     command=$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$unit.service")
     (
@@ -155,8 +155,8 @@ fn commands(page: &str, text: &str) -> Vec<Block> {
 fn machine(name: &str, number: u8) -> anyhow::Result<Host> {
     let new = Host::start(name, number)?;
     new.stand_in("systemctl", &SYSTEMCTL.replace("LOG", &new.log_path().display().to_string()))?;
-    for folder in ["/etc/systemd/system", "/usr/local/bin"] {
-        new.run(&format!("mount -t tmpfs -o size=1g covered {folder}"))?;
+    for directory in ["/etc/systemd/system", "/usr/local/bin"] {
+        new.run(&format!("mount -t tmpfs -o size=1g covered {directory}"))?;
     }
     new.run(&format!("mkdir -p {HOME}"))?;
     for archive in fs::read_dir(host::work_dir().join("dist"))?.flatten() {

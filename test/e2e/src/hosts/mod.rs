@@ -1,7 +1,7 @@
 //! Several hosts on one machine, connected by a switch. Each has its own network, file systems, host name and control
 //! groups, so `coracle server` and `coracle agent` run as on real machines.
 //!
-//! `/var/lib/coracle` and `/etc/coracle` are folders of the host, and `/run` starts empty. The test sees the hosts'
+//! `/var/lib/coracle` and `/etc/coracle` are directories of the host, and `/run` starts empty. The test sees the hosts'
 //! processes and can kill or pause them.
 
 mod addresses;
@@ -190,7 +190,7 @@ impl Host {
         command
     }
 
-    /// Folder for stand-ins, which come first in the PATH.
+    /// Directory for stand-ins, which come first in the PATH.
     fn stand_ins(&self) -> PathBuf {
         self.dir.join("stand-ins")
     }
@@ -260,7 +260,7 @@ impl Host {
         self.processes().into_iter().find(is_guard)
     }
 
-    /// Returns the folder in `/proc` that leads to this host's files and namespaces.
+    /// Returns the directory in `/proc` that leads to this host's files and namespaces.
     pub fn proc_dir(&self) -> PathBuf {
         format!("/proc/{}", self.holder.id()).into()
     }

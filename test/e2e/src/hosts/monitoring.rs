@@ -17,7 +17,7 @@ use crate::host::{repository, work_dir};
 use crate::kubectl::{Kubectl, eventually};
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// Variable with the folder `manifests` of kube-prometheus.
+/// Variable with the directory `manifests` of kube-prometheus.
 const MANIFESTS: &str = "KUBE_PROMETHEUS";
 /// The permissions that Prometheus has there.
 const ACCESS: &str = "

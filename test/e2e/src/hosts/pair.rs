@@ -66,7 +66,7 @@ pub fn conformance(words: &[String]) -> anyhow::Result<()> {
     })
 }
 
-/// Runs a command beside the cluster, with `KUBECONFIG`, and with `LAB`, the folder of the hosts' folders. With
+/// Runs a command beside the cluster, with `KUBECONFIG`, and with `LAB`, the directory of the hosts' directories. With
 /// `--third PROGRAM` first, a third host runs that program with the same variables. With `--three-servers` before
 /// that, `KUBECONFIG` leads to a balancer in front of three servers.
 pub fn lab(words: &[String]) -> anyhow::Result<()> {

@@ -92,7 +92,7 @@ pub fn follow_the_administrator() -> anyhow::Result<()> {
         k.run("cordon server-1 server-2 server-3")?;
         k.apply(&WORKLOAD.replace("KIND", "StatefulSet").replace("APP", "db"))?;
         k.run("rollout status statefulset/db --timeout=60s")?;
-        step("a running pod gets a permit, and outlasts restarts and new authorities", || {
+        step("a running pod gets a permit, and outlasts restarts and new CAs", || {
             undisturbed(hosts, |hosts| {
                 k.run("annotate namespace default coracle.io/failover=permit")?;
                 until_event(&k, "db-0", "PermitGranted", "after 15 s")?;
@@ -109,7 +109,7 @@ pub fn follow_the_administrator() -> anyhow::Result<()> {
             })?;
             hosts[3].plug_in()
         })?;
-        step("an armed node stops it without a majority, and starts it again", || {
+        step("an armed node stops it without a quorum, and starts it again", || {
             k.run("annotate node --all coracle.io/disarm-permits-")?;
             until_covered(&k)?;
             let uid = k.run("get pod db-0 -o jsonpath={.metadata.uid}")?;

@@ -25,28 +25,28 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// With an authority, it has a certificate of that one and wants a login.
+    /// With a CA, it has a certificate of that one and wants a login.
     pub fn start(port: u16, authority: Option<&pki::Authority>) -> anyhow::Result<Self> {
-        let folder = host::work_dir().join(format!("registry-{port}"));
+        let directory = host::work_dir().join(format!("registry-{port}"));
         let address = format!("{GATEWAY}:{port}");
-        fs::create_dir_all(&folder)?;
+        fs::create_dir_all(&directory)?;
         let mut config =
-            json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": folder}}, "http": {"addr": address}});
+            json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": directory}}, "http": {"addr": address}});
         if let Some(authority) = authority {
             let sans = pki::Sans { ips: vec![GATEWAY.parse()?], ..pki::Sans::default() };
             let leaf = authority.issue_server("registry", &[], &sans)?;
-            let [certificate, key, logins] = ["tls.crt", "tls.key", "htpasswd"].map(|name| folder.join(name));
+            let [certificate, key, logins] = ["tls.crt", "tls.key", "htpasswd"].map(|name| directory.join(name));
             fs::write(&certificate, leaf.cert_pem())?;
             fs::write(&key, leaf.key_pem())?;
             fs::write(&logins, HTPASSWD)?;
             config["http"]["tls"] = json!({"certificate": certificate, "key": key});
             config["auth"] = json!({"htpasswd": {"realm": "test", "path": logins}});
         }
-        let file = folder.join("config.yml");
+        let file = directory.join("config.yml");
         fs::write(&file, config.to_string())?;
         let mut command = Command::new("docker-registry");
         let process =
-            command.arg("serve").arg(file).stdout(Stdio::null()).stderr(File::create(folder.join("log"))?).spawn()?;
+            command.arg("serve").arg(file).stdout(Stdio::null()).stderr(File::create(directory.join("log"))?).spawn()?;
         let registry = Self { address, process };
         eventually(Duration::from_secs(30), || Ok(std::net::TcpStream::connect(&registry.address).map(drop)?))?;
         Ok(registry)

@@ -18,7 +18,7 @@ pub const BUCKET: &str = "http://172.30.8.1:8888/buckets/backups";
 pub struct Outside(Child);
 
 impl Outside {
-    /// Its output goes to `NAME.log` in the run's folder.
+    /// Its output goes to `NAME.log` in the run's directory.
     pub fn start(name: &str, command: &mut Command) -> anyhow::Result<Self> {
         fs::create_dir_all(host::work_dir())?;
         let log = File::create(host::work_dir().join(format!("{name}.log")))?;
@@ -40,16 +40,16 @@ impl Drop for Outside {
 
 /// Starts the server with the bucket `backups`. Returns it, and the lines of `config.yaml` for it.
 pub fn start() -> anyhow::Result<(Outside, String)> {
-    let folder = host::work_dir().join("s3");
-    fs::create_dir_all(&folder)?;
+    let directory = host::work_dir().join("s3");
+    fs::create_dir_all(&directory)?;
     let user = json!({"name": "test", "credentials": [{"accessKey": "test", "secretKey": SECRET_KEY}], "actions": ["Admin", "Read", "Write", "List"]});
-    fs::write(folder.join("users.json"), json!({"identities": [user]}).to_string())?;
+    fs::write(directory.join("users.json"), json!({"identities": [user]}).to_string())?;
     let mut command = Command::new("weed");
-    command.current_dir(&folder).args(["server", "-dir=.", "-s3", "-s3.config=users.json", "-volume.max=100"]);
+    command.current_dir(&directory).args(["server", "-dir=.", "-s3", "-s3.config=users.json", "-volume.max=100"]);
     command.args(["-master.volumeSizeLimitMB=256", "-volume.minFreeSpace=100MiB", &format!("-ip={GATEWAY}")]);
     let server = Outside::start("s3", &mut command)?;
     eventually(Duration::from_secs(90), || {
-        shell(&format!("curl -sSf -m 5 -F file=@{}/users.json {BUCKET}/first", folder.display()))?;
+        shell(&format!("curl -sSf -m 5 -F file=@{}/users.json {BUCKET}/first", directory.display()))?;
         Ok(std::net::TcpStream::connect((GATEWAY, 8333)).map(drop)?)
     })?;
     let settings = format!(
@@ -59,7 +59,7 @@ pub fn start() -> anyhow::Result<(Outside, String)> {
     Ok((server, settings))
 }
 
-/// Creates a recovery key in the run's folder. Returns its path, and the line of `config.yaml` for it.
+/// Creates a recovery key in the run's directory. Returns its path, and the line of `config.yaml` for it.
 pub fn recovery_key(name: &str) -> anyhow::Result<(String, String)> {
     let file = host::work_dir().join(name).display().to_string();
     let line = shell(&format!("{} snapshot keygen {file}", crate::host::binary().display()))?;

@@ -88,7 +88,7 @@ pub fn take_effect() -> anyhow::Result<()> {
             eventually(LIMIT, || shell(&format!("curl -sS --fail -m 5 http://{}/hostname", hosts[0].address))).map(drop)
         })?;
         step("containers get their runtime and rules", || containers(&k, &hosts[0]))?;
-        step("a container gets a processor for itself", || processors(&k))?;
+        step("a container gets a CPU for itself", || processors(&k))?;
         step("pods cannot take the reserved memory", || memory(&k))?;
         step("a pod runs under crun", || crun(&k, &hosts[0]))?;
         step("a cloud's controller initialises an agent", || cloud(&k, &mut hosts[1]))
@@ -189,7 +189,7 @@ fn crun(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
 
 fn processors(k: &Kubectl) -> anyhow::Result<()> {
     if std::thread::available_parallelism()?.get() < 2 {
-        testkit::skip("this machine has one processor");
+        testkit::skip("this machine has one CPU");
         return Ok(());
     }
     let allowed = |pod: &str| -> anyhow::Result<u128> {
@@ -207,7 +207,7 @@ fn processors(k: &Kubectl) -> anyhow::Result<()> {
     })?;
     k.run("delete pod alone")?;
     eventually(LIMIT, || {
-        ensure!(allowed("old")? == all, "the processor has not returned");
+        ensure!(allowed("old")? == all, "the CPU has not returned");
         Ok(())
     })
 }

@@ -18,7 +18,7 @@ pub fn new_key(name: &str) -> anyhow::Result<(PathBuf, String)> {
     Ok((file.clone(), fs::read_to_string(file.with_extension("pub"))?))
 }
 
-/// Starts a server on each host, and writes `ssh_config` and `known_hosts` to the run's folder.
+/// Starts a server on each host, and writes `ssh_config` and `known_hosts` to the run's directory.
 pub fn start(hosts: &[Host]) -> anyhow::Result<Vec<Outside>> {
     // With version 2, nodes would ask the stand-in for control groups.
     ensure!(

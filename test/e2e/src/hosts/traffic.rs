@@ -16,7 +16,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 const LIMIT: Duration = Duration::from_millis(900);
 const CLUSTER_DNS: &str = "10.43.0.10:53";
 
-/// Runs `work` in the network of the process with this folder in `/proc`.
+/// Runs `work` in the network of the process with this directory in `/proc`.
 pub fn from<T: Send>(process: &Path, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     let network = File::open(process.join("ns/net")).context("the client's process has ended")?;
     let inside = || {

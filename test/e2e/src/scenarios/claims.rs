@@ -13,12 +13,12 @@ use crate::kubectl::Kubectl;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Returns an empty folder on the node for the volumes of a scenario.
-pub(super) fn fresh_folder(name: &str) -> anyhow::Result<PathBuf> {
-    let folder = host::work_dir().join("volumes").join(name);
-    let _ = fs::remove_dir_all(&folder);
-    fs::create_dir_all(&folder)?;
-    Ok(folder.canonicalize()?)
+/// Returns an empty directory on the node for the volumes of a scenario.
+pub(super) fn fresh_directory(name: &str) -> anyhow::Result<PathBuf> {
+    let directory = host::work_dir().join("volumes").join(name);
+    let _ = fs::remove_dir_all(&directory);
+    fs::create_dir_all(&directory)?;
+    Ok(directory.canonicalize()?)
 }
 
 /// A claim and a matching volume. `source` is the volume's source and any further fields.
@@ -73,9 +73,9 @@ spec:
     )
 }
 
-fn mounted_below(folder: &Path) -> anyhow::Result<usize> {
-    let folder = folder.display().to_string();
-    Ok(fs::read_to_string("/proc/mounts")?.lines().filter(|line| line.contains(&folder)).count())
+fn mounted_below(directory: &Path) -> anyhow::Result<usize> {
+    let directory = directory.display().to_string();
+    Ok(fs::read_to_string("/proc/mounts")?.lines().filter(|line| line.contains(&directory)).count())
 }
 
 pub(super) const AFFINITY: &str = "nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [\
@@ -84,9 +84,9 @@ pub(super) const AFFINITY: &str = "nodeAffinity: {required: {nodeSelectorTerms: 
 pub fn keep_data(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "kept", |cluster| {
         let k = cluster.kubectl.clone();
-        let folder = fresh_folder("kept")?;
-        let host_path = folder.join("host-path");
-        let local = folder.join("local");
+        let directory = fresh_directory("kept")?;
+        let host_path = directory.join("host-path");
+        let local = directory.join("local");
         fs::create_dir(&local)?;
         k.apply(&claim(
             "kept",
@@ -142,8 +142,8 @@ pub(super) fn remove(k: &Kubectl, namespace: &str, claims: &[&str]) -> anyhow::R
 pub fn wrong_volumes_are_told(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "wrong-volumes", |cluster| {
         let k = &cluster.kubectl;
-        let folder = fresh_folder("wrong")?;
-        let missing = folder.join("missing").display().to_string();
+        let directory = fresh_directory("wrong")?;
+        let missing = directory.join("missing").display().to_string();
         let here = |path: &str, host: &str| format!("local: {{path: {path}}}\n  {}", AFFINITY.replace("HOST", host));
         k.apply(&claim("wrong-volumes", "missing", &here(&missing, "node-1")))?;
         k.apply(&claim("wrong-volumes", "elsewhere", &here("/tmp", "other")))?;
@@ -186,9 +186,9 @@ pub fn wrong_volumes_are_told(cluster: &mut Cluster) -> anyhow::Result<()> {
             );
             k.until(LIMIT, &events, |text| text.contains(message.as_str()))?;
         }
-        // The pods wait for this folder.
+        // The pods wait for this directory.
         fs::create_dir(&missing)?;
-        k.apply(&claim("wrong-volumes", "late", &format!("hostPath: {{path: {}}}", folder.join("late").display())))?;
+        k.apply(&claim("wrong-volumes", "late", &format!("hostPath: {{path: {}}}", directory.join("late").display())))?;
         k.run("-n wrong-volumes wait --for=condition=Ready pod/late pod/missing --timeout=60s")?;
         k.run("-n wrong-volumes delete pods --all --timeout=60s")?;
         remove(k, "wrong-volumes", &["missing", "elsewhere", "late"])

@@ -66,8 +66,8 @@ fn devices(k: &Kubectl, pod: &str) -> anyhow::Result<String> {
 pub fn of_a_plugin(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "devices", |cluster| {
         let k = cluster.kubectl.clone();
-        let folder = host::work_dir().canonicalize()?.join("data/agent/kubelet/device-plugins");
-        let plugin = Plugin::start("test-device-plugin", &[folder.as_os_str(), "2".as_ref()])?;
+        let directory = host::work_dir().canonicalize()?.join("data/agent/kubelet/device-plugins");
+        let plugin = Plugin::start("test-device-plugin", &[directory.as_os_str(), "2".as_ref()])?;
         until_amount(&k, "2")?;
         for name in ["one", "two"] {
             k.apply(&pod(name, 1))?;

@@ -30,8 +30,8 @@ impl Driver {
     fn start(kubeconfig: &Path) -> anyhow::Result<Self> {
         let state = host::work_dir().join("csi");
         let _ = fs::remove_dir_all(&state);
-        for folder in ["failing", "holding", "dying"] {
-            fs::create_dir_all(state.join(folder))?;
+        for directory in ["failing", "holding", "dying"] {
+            fs::create_dir_all(state.join(directory))?;
         }
         let mut driver = Self { groups: Vec::new(), state: state.clone() };
         driver.keep_up("serve", &state)?;
@@ -139,7 +139,7 @@ fn claim(name: &str, mode: &str) -> String {
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {{name: {name}, namespace: drivers}}
-spec: {{accessModes: [ReadWriteOnce], volumeMode: {mode}, storageClassName: folders, resources: {{requests: {{storage: 1Mi}}}}}}
+spec: {{accessModes: [ReadWriteOnce], volumeMode: {mode}, storageClassName: directories, resources: {{requests: {{storage: 1Mi}}}}}}
 "
     )
 }
@@ -164,12 +164,12 @@ spec:
     )
 }
 
-const FOLDER: &str = "volumeMounts: [{name: data, mountPath: /data}]";
+const DIRECTORY: &str = "volumeMounts: [{name: data, mountPath: /data}]";
 
 /// A claim and a pod of the same name, which writes its name into the volume.
 fn claimed(name: &str) -> String {
     let volume = format!("persistentVolumeClaim: {{claimName: {name}}}");
-    claim(name, "Filesystem") + &pod(name, &volume, FOLDER, &format!("echo {name} > /data/file"))
+    claim(name, "Filesystem") + &pod(name, &volume, DIRECTORY, &format!("echo {name} > /data/file"))
 }
 
 fn ready(k: &Kubectl, pods: &str) -> anyhow::Result<()> {
@@ -247,11 +247,11 @@ fn others(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     let inline = |driver: &str| format!("csi: {{driver: {driver}, fsType: ext4, volumeAttributes: {{a: b}}}}");
     // With the default policy, an inline volume gets the pod's group if it names its file system.
     k.apply(&objects().replace("Policy: File", "Policy: ReadWriteOnceWithFSType"))?;
-    k.apply(&pod("inline", &inline(NAME), FOLDER, "touch /data/file"))?;
+    k.apply(&pod("inline", &inline(NAME), DIRECTORY, "touch /data/file"))?;
     k.apply(&format!(
         "{}{}",
         "apiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: none.csi.example}\nspec: {volumeLifecycleModes: [Ephemeral]}\n",
-        pod("lost", &inline("none.csi.example"), FOLDER, "true")
+        pod("lost", &inline("none.csi.example"), DIRECTORY, "true")
     ))?;
     let has_devices = host::shell("losetup -f").is_ok();
     if has_devices {

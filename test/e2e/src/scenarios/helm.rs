@@ -10,7 +10,7 @@ use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::host;
 
-/// Helm with a separate folder for its files, for one cluster.
+/// Helm with a separate directory for its files, for one cluster.
 pub struct Helm {
     dir: PathBuf,
     kubeconfig: PathBuf,

@@ -20,7 +20,7 @@ spec:
   - {name: data, persistentVolumeClaim: {claimName: first}}
   - {name: scratch, emptyDir: {}}
   - {name: settings, configMap: {name: settings}}
-  - {name: authority, configMap: {name: kube-root-ca.crt}}
+  - {name: CA, configMap: {name: kube-root-ca.crt}}
   containers:
   - name: main
     image: coracle.invalid/busybox:test
@@ -29,7 +29,7 @@ spec:
     - {name: data, mountPath: /data, subPath: db}
     - {name: settings, mountPath: /app}
     - {name: scratch, mountPath: /app/cache, subPath: a/b}
-    - {name: authority, mountPath: /app/ca, subPath: ca.crt}
+    - {name: CA, mountPath: /app/ca, subPath: ca.crt}
 ";
 
 fn claim(name: &str, volume: &str) -> String {
@@ -64,13 +64,13 @@ pub fn of_charts(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Another claim takes a retained volume, and the volume is deleted with that claim.
 fn taken_over(k: &Kubectl, volume: &str) -> anyhow::Result<()> {
-    let folder = k.run(&format!("get pv {volume} -o 'jsonpath={{.spec.hostPath.path}}{{.spec.local.path}}'"))?;
+    let directory = k.run(&format!("get pv {volume} -o 'jsonpath={{.spec.hostPath.path}}{{.spec.local.path}}'"))?;
     k.run(&format!(r#"patch pv {volume} -p '{{"spec":{{"claimRef":null}}}}'"#))?;
     k.apply(&claim("second", volume))?;
     k.until(LIMIT, "-n mounts get pvc second -o 'jsonpath={.status.phase}'", |phase| phase == "Bound")?;
     k.run(&format!(r#"patch pv {volume} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Delete"}}}}'"#))?;
     k.run("-n mounts delete pvc second")?;
     k.until(LIMIT, &format!("get pv {volume} --ignore-not-found -o name"), str::is_empty)?;
-    ensure!(!std::path::Path::new(&folder).exists(), "{folder} is left behind");
+    ensure!(!std::path::Path::new(&directory).exists(), "{directory} is left behind");
     Ok(())
 }

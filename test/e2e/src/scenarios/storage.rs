@@ -34,13 +34,13 @@ pub fn database(cluster: &mut Cluster) -> anyhow::Result<()> {
         must_have_started(cluster, 3)?;
 
         helm.run("uninstall db --wait --timeout 60s")?;
-        let folder = folder(cluster)?;
-        ensure!(std::fs::read_to_string(format!("{folder}/data/starts")).is_ok(), "the data went with the release");
+        let directory = directory(cluster)?;
+        ensure!(std::fs::read_to_string(format!("{directory}/data/starts")).is_ok(), "the data went with the release");
         let volume = cluster.kubectl.run("-n database get pvc data-db-database-0 -o 'jsonpath={.spec.volumeName}'")?;
         cluster.kubectl.run("-n database delete pvc data-db-database-0")?;
         let left = format!("get pv {volume} --ignore-not-found -o name");
         cluster.kubectl.until(LIMIT, &left, |text| text.is_empty())?;
-        ensure!(!std::path::Path::new(&folder).exists(), "{folder} is left behind");
+        ensure!(!std::path::Path::new(&directory).exists(), "{directory} is left behind");
         Ok(())
     })
 }
@@ -53,8 +53,8 @@ fn must_have_started(cluster: &Cluster, times: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the folder of the data on the node.
-fn folder(cluster: &Cluster) -> anyhow::Result<String> {
+/// Returns the directory of the data on the node.
+fn directory(cluster: &Cluster) -> anyhow::Result<String> {
     let volume = cluster.kubectl.run("-n database get pvc data-db-database-0 -o 'jsonpath={.spec.volumeName}'")?;
     cluster.kubectl.run(&format!("get pv {volume} -o 'jsonpath={{.spec.hostPath.path}}{{.spec.local.path}}'"))
 }

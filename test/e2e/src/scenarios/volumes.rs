@@ -1,4 +1,4 @@
-//! Volumes that need more than a folder on the node: disks, images, mounts from other containers, certificates.
+//! Volumes that need more than a directory on the node: disks, images, mounts from other containers, certificates.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
@@ -11,7 +11,7 @@ use k8s_openapi::jiff::Timestamp;
 use pki::inspect::certificate_facts;
 use serde_json::json;
 
-use super::claims::{AFFINITY, claim, fresh_folder, pod, remove};
+use super::claims::{AFFINITY, claim, fresh_directory, pod, remove};
 use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::host::{self, shell};
@@ -26,8 +26,8 @@ struct Disk {
 }
 
 impl Disk {
-    fn new(folder: &Path, bytes: u64) -> anyhow::Result<Self> {
-        let file = folder.join("disk");
+    fn new(directory: &Path, bytes: u64) -> anyhow::Result<Self> {
+        let file = directory.join("disk");
         File::create(&file)?.set_len(bytes)?;
         let device = shell(&format!("losetup --find --show {}", file.display()))?.trim().to_owned();
         Ok(Self { file, device })
@@ -61,7 +61,7 @@ fn warned(k: &Kubectl, namespace: &str, pod: &str, text: &str) -> anyhow::Result
 pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "disks", |cluster| {
         let k = cluster.kubectl.clone();
-        let disk = Disk::new(&fresh_folder("disks")?, 320 << 20)?;
+        let disk = Disk::new(&fresh_directory("disks")?, 320 << 20)?;
         let (fs_type, grows) = growing_type()?;
         let affinity = AFFINITY.replace("HOST", "node-1");
         let local = |path: &str| format!("local: {{path: {path}, fsType: {fs_type}}}\n  {affinity}");
@@ -134,7 +134,7 @@ fn growing_type() -> anyhow::Result<(&'static str, bool)> {
 }
 
 fn is_installed(tool: &str) -> bool {
-    ["/usr/sbin", "/sbin", "/usr/bin"].iter().any(|folder| Path::new(folder).join(tool).exists())
+    ["/usr/sbin", "/sbin", "/usr/bin"].iter().any(|directory| Path::new(directory).join(tool).exists())
 }
 
 /// An iSCSI target that nobody serves, with and without the tool for it.
@@ -220,7 +220,7 @@ pub fn certificates(cluster: &mut Cluster) -> anyhow::Result<()> {
         let volume = format!("projected: {{sources: [{{podCertificate: {source}}}]}}");
         k.apply(&pod("certificates", "client", &volume, "true"))?;
         warned(k, "certificates", "client", "credential bundle is not issued yet")?;
-        sign(k, &fresh_folder("certificates")?)?;
+        sign(k, &fresh_directory("certificates")?)?;
         k.run("-n certificates wait --for=condition=Ready pod/client --timeout=60s")?;
         let bundle = k.run("-n certificates exec client -- cat /data/bundle.pem")?;
         let key = pki::KeyPair::from_pem(bundle.as_bytes())?;
@@ -232,7 +232,7 @@ pub fn certificates(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 /// Signs the only request, as a signer would.
-fn sign(k: &Kubectl, folder: &Path) -> anyhow::Result<()> {
+fn sign(k: &Kubectl, directory: &Path) -> anyhow::Result<()> {
     let get =
         |field: &str| k.run(&format!("-n certificates get podcertificaterequests -o 'jsonpath={{.items[0].{field}}}'"));
     let request = eventually(LIMIT, || {
@@ -241,10 +241,10 @@ fn sign(k: &Kubectl, folder: &Path) -> anyhow::Result<()> {
         Ok(request)
     })?;
     let authority = pki::Authority::generate("pods")?;
-    fs::write(folder.join("request"), base64::engine::general_purpose::STANDARD.decode(request)?)?;
-    fs::write(folder.join("ca.pem"), authority.cert_pem())?;
-    fs::write(folder.join("ca.key"), authority.key().to_pem())?;
-    let at = |name: &str| folder.join(name).display().to_string();
+    fs::write(directory.join("request"), base64::engine::general_purpose::STANDARD.decode(request)?)?;
+    fs::write(directory.join("ca.pem"), authority.cert_pem())?;
+    fs::write(directory.join("ca.key"), authority.key().to_pem())?;
+    let at = |name: &str| directory.join(name).display().to_string();
     let request = at("request");
     let ca = at("ca.pem");
     let key = at("ca.key");

@@ -29,9 +29,9 @@ pub struct FrontProxy {
 }
 
 impl FrontProxy {
-    pub fn read(folder: &str) -> Result<Self, String> {
+    pub fn read(directory: &str) -> Result<Self, String> {
         let read = |name: &str| {
-            let path = Path::new(folder).join(name);
+            let path = Path::new(directory).join(name);
             fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))
         };
         let list = |name: &str| -> Result<Vec<String>, String> {

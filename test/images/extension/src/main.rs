@@ -3,7 +3,7 @@
 //! independently.
 //!
 //! It serves HTTPS on port 8443 with `tls.crt` and `tls.key` from `$CERTS` (default: `/certs`), and plain HTTP on port
-//! 8080 for probes and for `/seen`. `$PORT` and `$PLAIN_PORT` change the ports. If `$FRONT_PROXY` names a folder with
+//! 8080 for probes and for `/seen`. `$PORT` and `$PLAIN_PORT` change the ports. If `$FRONT_PROXY` names a directory with
 //! the contents of the ConfigMap `extension-apiserver-authentication`, it trusts only that proxy.
 //!
 //! | Path | Response |
@@ -69,7 +69,7 @@ fn variable(name: &str, default: &str) -> String {
 
 async fn run() -> Result<(), String> {
     let front_proxy = match std::env::var("FRONT_PROXY") {
-        Ok(folder) => Some(FrontProxy::read(&folder)?),
+        Ok(directory) => Some(FrontProxy::read(&directory)?),
         Err(_) => None,
     };
     let tls = serve::tls(&variable("CERTS", "/certs"), front_proxy.as_ref())?;

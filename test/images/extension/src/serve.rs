@@ -42,9 +42,9 @@ pub fn json(code: StatusCode, body: &serde_json::Value) -> Answer {
     answer(code, "application/json", body.to_string())
 }
 
-/// Reads the certificate from a folder, and the CA for client certificates if there is a front proxy.
-pub fn tls(folder: &str, front_proxy: Option<&FrontProxy>) -> Result<TlsAcceptor, String> {
-    let file = |name: &str| Path::new(folder).join(name);
+/// Reads the certificate from a directory, and the CA for client certificates if there is a front proxy.
+pub fn tls(directory: &str, front_proxy: Option<&FrontProxy>) -> Result<TlsAcceptor, String> {
+    let file = |name: &str| Path::new(directory).join(name);
     let failed = |name: &str, error: &dyn std::fmt::Display| format!("{}: {error}", file(name).display());
     let chain: Result<Vec<_>, _> =
         CertificateDer::pem_file_iter(file("tls.crt")).map_err(|e| failed("tls.crt", &e))?.collect();

@@ -20,7 +20,7 @@ pub use dispatch::Webhooks;
 /// Why a webhook gave no answer, in the words of upstream's client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The address or the authorities of the `clientConfig` cannot be used.
+    /// The address or the CAs of the `clientConfig` cannot be used.
     #[error("{0}")]
     ClientConfig(String),
     #[error("Post {url:?}: {why}")]

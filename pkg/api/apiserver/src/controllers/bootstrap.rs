@@ -158,7 +158,7 @@ impl Writer<'_> {
         self.registry.update(&call, Change::Patch(&ready)).await.map(drop)
     }
 
-    /// Publishes the authorities for clients, so that extension API servers, schedulers and controller managers can
+    /// Publishes the CAs for clients, so that extension API servers, schedulers and controller managers can
     /// authenticate the same users. Like upstream's, the lists are JSON strings.
     async fn client_authorities(&self, config: &Config) -> ApiResult<()> {
         let authorities = &config.client_authorities;

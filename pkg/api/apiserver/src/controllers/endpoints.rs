@@ -127,7 +127,7 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
     let mut next_renewal = Instant::now();
     let mut renewed = Instant::now();
     loop {
-        // Without a majority, a write would only fail and delay the next attempt.
+        // Without a quorum, a write would only fail and delay the next attempt.
         server.readiness.becomes(true).await;
         let before = renewed;
         let several = server.config.one_of_several || leases(&server).iter().any(|lease| lease.name() != own);
@@ -170,7 +170,7 @@ pub async fn leave(server: &State) -> ApiResult<()> {
     let others = leases.iter().filter(|lease| lease.name() != own).filter_map(address_of);
     let others: BTreeSet<String> = others.map(str::to_owned).collect();
     if others.is_empty() || server.readiness.is_cut_off() {
-        // Without other servers, an empty list would not help anyone. Without a majority, the write would only wait.
+        // Without other servers, an empty list would not help anyone. Without a quorum, the write would only wait.
         return Ok(());
     }
     remove(server, &own).await?;

@@ -11,7 +11,7 @@ mod bootstrap;
 mod definitions;
 mod endpoints;
 mod flow_control;
-pub mod majority;
+pub mod quorum;
 mod restore;
 mod writer;
 

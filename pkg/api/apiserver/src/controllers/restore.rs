@@ -39,7 +39,7 @@ pub fn start(server: &Arc<State>) {
     }
 }
 
-/// Updates the ConfigMap for extension API servers when the authorities are replaced.
+/// Updates the ConfigMap for extension API servers when the CAs are replaced.
 async fn publish_authorities(server: Arc<State>) -> ApiResult<()> {
     let authorities = &server.config.client_authorities;
     let mut clients = authorities.clients.roots().changes();

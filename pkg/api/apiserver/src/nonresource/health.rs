@@ -16,7 +16,7 @@ use crate::state::State;
 /// Why a check fails.
 #[derive(Debug, thiserror::Error)]
 enum HealthError {
-    #[error("no majority of the servers responds")]
+    #[error("no quorum of the servers responds")]
     NoQuorum,
     #[error("{}", .0.message())]
     Store(ApiError),

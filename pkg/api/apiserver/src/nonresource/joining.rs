@@ -95,7 +95,7 @@ async fn joiner(server: &State, parts: &Parts, body: Body) -> ApiResult<Value> {
     let token = auth::authn::bearer_of(parts);
     let verified = token.and_then(|token| server.config.tokens.review(&token, &[]).ok().flatten());
     if verified.is_none_or(|verified| verified.user.name != SERVER_USER) {
-        let why = "servers need the server token to join: see server/token in the data folder of a server".to_owned();
+        let why = "servers need the server token to join: see server/token in the data directory of a server".to_owned();
         return Err(ApiError::new(403, "Forbidden", why));
     }
     read_message(body).await

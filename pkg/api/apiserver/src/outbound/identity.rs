@@ -1,5 +1,5 @@
 //! The headers that tell an aggregated API server who the caller is. It trusts them because this server's certificate is
-//! signed by the request-header authority.
+//! signed by the request-header CA.
 
 use apimachinery::{ApiError, ApiResult, UserInfo};
 use http::header::HeaderName;

@@ -26,7 +26,7 @@ pub enum TrustError {
 /// How the certificate of a server is verified.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Trust {
-    /// With these authorities (PEM), or this machine's trusted authorities if empty.
+    /// With these CAs (PEM), or this machine's trusted CAs if empty.
     Authorities(Vec<u8>),
     /// Not at all (`insecureSkipTLSVerify`).
     Anyone,
@@ -64,8 +64,8 @@ fn of_bundle(pem: &[u8]) -> Result<(RootCertStore, Vec<CertificateDer<'static>>)
     Ok((roots, own))
 }
 
-/// Accepts a certificate that an authority signed and, like Go, one that is itself in the bundle. Many webhooks create
-/// a self-signed certificate that is marked as an authority, which the usual rules refuse.
+/// Accepts a certificate that a CA signed and, like Go, one that is itself in the bundle. Many webhooks create
+/// a self-signed certificate that is marked as a CA, which the usual rules refuse.
 #[derive(Debug)]
 struct Verifier {
     by_authorities: Arc<WebPkiServerVerifier>,

@@ -1,6 +1,6 @@
 //! Resource usage of nodes and containers, as their kubelets measure it.
 //!
-//! Nothing is measured while nobody asks. Processor usage is the mean between two measurements: if the last one is too
+//! Nothing is measured while nobody asks. CPU usage is the mean between two measurements: if the last one is too
 //! old, two are made one after the other.
 
 use std::collections::HashMap;
@@ -39,7 +39,7 @@ pub type PodKey = (String, String);
 pub struct Used {
     /// Milliseconds since 1970.
     pub at: i64,
-    /// The time over which processor usage was measured.
+    /// The time over which CPU usage was measured.
     pub span: Duration,
     /// Billionths of a core.
     pub nanocores: u64,
@@ -56,7 +56,7 @@ pub struct Usages {
     pub pods: HashMap<PodKey, Vec<(String, Used)>>,
 }
 
-/// A measured value: processor seconds since the start, and memory.
+/// A measured value: CPU seconds since the start, and memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Counter {
     at: i64,

@@ -14,14 +14,14 @@ use crate::http::path::RequestInfo;
 use crate::http::query::Query;
 use crate::state::State;
 
-/// How long a request waits that also works without a majority.
+/// How long a request waits that also works without a quorum.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How much a request depends on the newest state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     Nothing,
-    /// Without a majority, the last known state will do.
+    /// Without a quorum, the last known state will do.
     Preferred,
     Read,
     Write,
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_writes_and_consistent_reads_need_a_majority() {
+    fn only_writes_and_consistent_reads_need_a_quorum() {
         for (method, path, query, of_client, of_loop) in [
             ("POST", "/api/v1/namespaces/a/pods", "", Need::Write, Need::Nothing),
             ("POST", "/api/v1/namespaces/a/serviceaccounts/b/token", "", Need::Write, Need::Nothing),

@@ -34,7 +34,7 @@ pub struct Config {
     /// Whether this machine can reach pod addresses. A server without a node cannot, and connects through the pods'
     /// nodes.
     pub on_pod_network: bool,
-    /// The authorities for client certificates, published for servers that must trust the same ones.
+    /// The CAs for client certificates, published for servers that must trust the same ones.
     pub client_authorities: ClientAuthorities,
     /// The address where other machines reach this server: an endpoint of the `kubernetes` Service.
     pub advertise_address: IpAddr,
@@ -51,7 +51,7 @@ pub struct Config {
     pub snapshots: Option<Arc<dyn Snapshots>>,
 }
 
-/// The authorities that sign client certificates. Extension API servers read them from the ConfigMap
+/// The CAs that sign client certificates. Extension API servers read them from the ConfigMap
 /// `kube-system/extension-apiserver-authentication`.
 #[derive(Clone, Debug)]
 pub struct ClientAuthorities {

@@ -10,7 +10,7 @@ use serde_json::Value;
 /// crates are clients of the API, so the API server does not depend on them.
 #[async_trait]
 pub trait Joining: Send + Sync {
-    /// The certificate of the servers' authority, PEM.
+    /// The certificate of the servers' CA, PEM.
     fn authority(&self) -> String;
 
     /// The settings that an agent needs.
@@ -30,7 +30,7 @@ pub trait Joining: Send + Sync {
     /// All members of the store.
     async fn servers(&self) -> ApiResult<ServerList>;
 
-    /// Names of servers that do not respond, if there is no majority.
+    /// Names of servers that do not respond, if there is no quorum.
     async fn missing(&self) -> Vec<String>;
 
     /// Whether the process has finished its start: the join tokens are stored, and all commands work.

@@ -1,4 +1,4 @@
-//! Whether the server's state can be trusted: it has started, and a majority of the servers confirms it.
+//! Whether the server's state can be trusted: it has started, and a quorum of the servers confirms it.
 
 use apimachinery::{ApiError, ApiResult};
 use component_base::Shutdown;
@@ -49,7 +49,7 @@ impl Readiness {
     /// checkpoint, with roles that were revoked and pods that were deleted long ago.
     pub async fn started(&self) -> ApiResult<()> {
         self.shutdown.race(self.until(|facts| facts.is_started || facts.is_cut_off)).await;
-        if self.is_started() { Ok(()) } else { Err(no_majority()) }
+        if self.is_started() { Ok(()) } else { Err(no_quorum()) }
     }
 
     /// Waits until the server is ready, or until it is not.
@@ -65,12 +65,12 @@ impl Readiness {
     /// What ends a new watch of another process. A silent watch would keep its client from trying another server.
     pub fn end_of_watch(&self) -> ApiResult<Shutdown> {
         let end = self.watches.lock().clone();
-        if self.is_cut_off() { Err(no_majority()) } else { Ok(end) }
+        if self.is_cut_off() { Err(no_quorum()) } else { Ok(end) }
     }
 }
 
-fn no_majority() -> ApiError {
-    ApiError::service_unavailable("this server cannot reach a majority of the servers")
+fn no_quorum() -> ApiError {
+    ApiError::service_unavailable("this server cannot reach a quorum of the servers")
 }
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_wait_for_the_start_unless_there_is_no_majority() {
+    async fn requests_wait_for_the_start_unless_there_is_no_quorum() {
         let readiness = Readiness::new(&Shutdown::new());
         let outcome = || readiness.started().now_or_never().map(|outcome| outcome.map_err(|error| error.code()));
         assert_eq!(outcome(), None);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn watches_need_a_majority() {
+    fn watches_need_a_quorum() {
         let readiness = Readiness::new(&Shutdown::new());
         let open = readiness.end_of_watch().unwrap();
         assert!(!readiness.set_cut_off(false) && !open.is_triggered());

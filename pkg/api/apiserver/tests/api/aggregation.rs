@@ -30,7 +30,7 @@ const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGrou
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Starts an API server for `ext.test/v1`; returns its port and authority.
+/// Starts an API server for `ext.test/v1`; returns its port and CA.
 async fn extension(api: &Api) -> (u16, String) {
     let authority = Authority::generate("ext").unwrap();
     let sans = Sans { hostnames: vec!["ext.default.svc".to_owned()], ips: Vec::new() };

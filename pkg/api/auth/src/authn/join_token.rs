@@ -12,7 +12,7 @@ use super::bootstrap_token::BootstrapLister;
 pub const SECRET: &str = "coracle-join-tokens";
 pub const SERVER: &str = "server";
 pub const AGENT: &str = "agent";
-/// The user of a joining server. Only this user may read the keys of the cluster's authorities.
+/// The user of a joining server. Only this user may read the keys of the cluster's CAs.
 pub const SERVER_USER: &str = "coracle:server";
 /// The group of all tokens that nodes may join with.
 pub const NODE_TOKENS: &str = "system:bootstrappers:coracle:default-node-token";

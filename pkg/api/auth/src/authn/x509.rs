@@ -21,7 +21,7 @@ pub struct X509 {
 struct Verified {
     user: Arc<UserInfo>,
     not_after: SystemTime,
-    /// Of the authorities.
+    /// Of the CAs.
     version: u64,
 }
 

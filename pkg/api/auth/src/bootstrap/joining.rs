@@ -63,7 +63,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
     role(
         "coracle:local-path-provisioner",
         &[
-            // Nodes create and remove the folders.
+            // Nodes create and remove the directories.
             ("delete,update", "", "nodes/proxy", ""),
             ("create,delete,get,update", "", "persistentvolumes", ""),
             ("get,update", "", "persistentvolumeclaims", ""),

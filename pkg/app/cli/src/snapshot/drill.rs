@@ -1,4 +1,4 @@
-//! `coracle snapshot drill`: a restore into a scratch folder. It only reads from the bucket, and starts no server.
+//! `coracle snapshot drill`: a restore into a scratch directory. It only reads from the bucket, and starts no server.
 
 use std::path::Path;
 use std::pin::pin;
@@ -33,10 +33,10 @@ struct Report {
 }
 
 /// `folder` has this machine's snapshots, which count only if no bucket is set.
-pub async fn run(options: DrillOptions, folder: &Path) -> anyhow::Result<()> {
+pub async fn run(options: DrillOptions, directory: &Path) -> anyhow::Result<()> {
     options.keep.as_deref().map(backup::drill::check_unused).transpose()?;
     let mut report = Report::default();
-    let outcome = drill(&options, folder, &mut report).await;
+    let outcome = drill(&options, directory, &mut report).await;
     report.ok = outcome.is_ok();
     if options.output == Output::Json {
         report.problems.extend(outcome.as_ref().err().map(|error| format!("{error:#}")));
@@ -47,18 +47,18 @@ pub async fn run(options: DrillOptions, folder: &Path) -> anyhow::Result<()> {
     outcome.context("a restore would fail")
 }
 
-async fn drill(options: &DrillOptions, folder: &Path, report: &mut Report) -> anyhow::Result<()> {
+async fn drill(options: &DrillOptions, directory: &Path, report: &mut Report) -> anyhow::Result<()> {
     let mut wanted = options.source.clone();
     let mut findings = Findings::default();
-    let folder = (!wanted.bucket.etcd_s3).then_some(folder);
-    let mut found = source::read(&wanted, folder, &mut findings).await;
+    let directory = (!wanted.bucket.etcd_s3).then_some(directory);
+    let mut found = source::read(&wanted, directory, &mut findings).await;
     let mut outcome = Ok(());
     // The restore would fail, but the administrator also needs to know how much is left.
     if let Some(&offsite::Error::Incomplete { last, .. }) = found.as_ref().err().and_then(|error| error.downcast_ref())
     {
         wanted.to = Some(Moment(Some(last)));
         outcome = found.map(drop);
-        found = source::read(&wanted, folder, &mut Findings::default()).await;
+        found = source::read(&wanted, directory, &mut Findings::default()).await;
     }
     (report.problems, report.notes) = (findings.problems, findings.notes);
     let checked = match found {
@@ -73,17 +73,17 @@ async fn restore_and_check(found: Source, options: &DrillOptions, report: &mut R
     let header = archive.header.clone();
     let now = SystemClock.wall().as_secs();
     let keys = pki::KeySet::secret_keys_in(&archive.files, options.secrets_encryption_key_file.as_deref())?;
-    // The scratch folder has the cluster's keys, so a signal waits until it is removed.
+    // The scratch directory has the cluster's keys, so a signal waits until it is removed.
     let mut signal = pin!(service::wait_for_signal());
     if futures::poll!(&mut signal).is_ready() {
         bail!("cancelled");
     }
     let kept = options.keep.clone();
     let work = move || {
-        let restore = |folder: &Path| backup::drill::restore_and_open((&path, archive), replaces, folder, now);
+        let restore = |directory: &Path| backup::drill::restore_and_open((&path, archive), replaces, directory, now);
         let state = match kept {
-            Some(folder) => restore(&folder)?,
-            None => restore(tempfile::tempdir().context("cannot create a scratch folder (TMPDIR)")?.path())?,
+            Some(directory) => restore(&directory)?,
+            None => restore(tempfile::tempdir().context("cannot create a scratch directory (TMPDIR)")?.path())?,
         };
         anyhow::Ok((backup::lineage::count_objects(&state), export::unreadable(&state, keys)))
     };
@@ -115,8 +115,8 @@ fn print(report: &Report, kept: Option<&Path>) {
     } else {
         println!("The drill failed. It could read {result}.");
     }
-    if let Some(folder) = kept {
-        println!("The data is in {}. It has the cluster's keys.", folder.display());
+    if let Some(directory) = kept {
+        println!("The data is in {}. It has the cluster's keys.", directory.display());
         println!("Start a server on it only without the etcd-s3 settings, or it begins a second line in the bucket.");
     }
 }

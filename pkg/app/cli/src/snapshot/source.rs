@@ -45,19 +45,19 @@ pub struct Source {
 }
 
 /// Prefers a local file to one of the same name in the bucket, and prints the damage that it meets.
-pub async fn read_and_warn(source: &SourceOptions, folder: &Path) -> anyhow::Result<Source> {
+pub async fn read_and_warn(source: &SourceOptions, directory: &Path) -> anyhow::Result<Source> {
     let mut findings = Findings::default();
-    let outcome = read(source, Some(folder), &mut findings).await;
+    let outcome = read(source, Some(directory), &mut findings).await;
     findings.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
     findings.notes.iter().for_each(|note| eprintln!("note: {note}"));
     outcome
 }
 
 /// Without the `folder` of local snapshots, a plain name means the bucket's snapshot.
-pub async fn read(source: &SourceOptions, folder: Option<&Path>, findings: &mut Findings) -> anyhow::Result<Source> {
+pub async fn read(source: &SourceOptions, directory: Option<&Path>, findings: &mut Findings) -> anyhow::Result<Source> {
     let Some(file) = &source.file else { return read_moment(source, findings).await };
     let name = file.to_string_lossy();
-    let local = folder.and_then(|folder| [file.clone(), folder.join(file)].into_iter().find(|path| path.exists()));
+    let local = directory.and_then(|directory| [file.clone(), directory.join(file)].into_iter().find(|path| path.exists()));
     let bucket = if local.is_some() { None } else { open_bucket(&source.bucket)? };
     let plain = bucket.as_ref().filter(|_| !name.contains('/')).map(|bucket| (bucket, without_ending(&name)));
     if let Some((bucket, name)) = name_in(bucket.as_ref(), &name)?.or(plain) {

@@ -11,11 +11,11 @@ use super::Translation;
 use super::table::ROWS;
 
 impl Translation {
-    /// Reads the `*.conf` files of a folder, by name.
-    pub(super) fn kubelet_folder(&mut self, folder: &Path) {
-        let mut files: Vec<PathBuf> = match std::fs::read_dir(folder) {
+    /// Reads the `*.conf` files of a directory, by name.
+    pub(super) fn kubelet_directory(&mut self, directory: &Path) {
+        let mut files: Vec<PathBuf> = match std::fs::read_dir(directory) {
             Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
-            Err(error) => return self.problems.push(format!("{}: {error}", folder.display())),
+            Err(error) => return self.problems.push(format!("{}: {error}", directory.display())),
         };
         files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
         files.sort();

@@ -40,7 +40,7 @@ fn outcome(row: &Row) -> String {
         Rule::Refuse => format!("Refused. {text}"),
         Rule::Arguments(component) => format!("See [below](#{component}-arg)"),
         Rule::File => "Reads a KubeletConfiguration file".to_owned(),
-        Rule::Folder => "Reads the `*.conf` files of a folder as KubeletConfigurations".to_owned(),
+        Rule::Directory => "Reads the `*.conf` files of a directory as KubeletConfigurations".to_owned(),
         Rule::Debug => "Works as `log-level: debug`".to_owned(),
         Rule::Verbosity => "From 4 on, works as `log-level: debug`".to_owned(),
         Rule::Disable => format!("Works. {text}"),

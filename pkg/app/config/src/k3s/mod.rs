@@ -100,7 +100,7 @@ impl Translation {
             Rule::Refuse | Rule::Ciphers => self.problems.push(refusal()),
             Rule::Arguments(component) => values.iter().for_each(|argument| self.argument(component, argument, source)),
             Rule::File => self.kubelet_file(Path::new(last)),
-            Rule::Folder => self.kubelet_folder(Path::new(last)),
+            Rule::Directory => self.kubelet_directory(Path::new(last)),
             Rule::Disable => items().for_each(|part| self.disable(part, source)),
         }
     }

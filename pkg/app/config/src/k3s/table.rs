@@ -17,9 +17,9 @@ pub enum Rule {
     Refuse,
     /// Its values are flags of this component.
     Arguments(&'static str),
-    /// It names a KubeletConfiguration file, or a folder of them.
+    /// It names a KubeletConfiguration file, or a directory of them.
     File,
-    Folder,
+    Directory,
     Disable,
     Backend,
     Debug,
@@ -61,7 +61,7 @@ fn row(line: &'static str) -> Option<Row> {
         "refuse" => Rule::Refuse,
         "arguments" => Rule::Arguments(argument),
         "file" => Rule::File,
-        "folder" => Rule::Folder,
+        "folder" => Rule::Directory,
         "disable" => Rule::Disable,
         "backend" => Rule::Backend,
         "debug" => Rule::Debug,

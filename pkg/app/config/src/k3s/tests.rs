@@ -6,9 +6,9 @@ use crate::{Cli, Command, ServerOptions};
 
 /// Expands `coracle COMMAND FLAG…` with a configuration file. `KUBELET` stands for a file with the second text.
 fn run(texts: [&str; 2], line: &[&str]) -> Result<Expanded, String> {
-    let folder = tempfile::tempdir().expect("a folder");
-    let config = folder.path().join("config.yaml");
-    let kubelet = folder.path().join("kubelet.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = directory.path().join("config.yaml");
+    let kubelet = directory.path().join("kubelet.yaml");
     std::fs::write(&config, texts[0].replace("KUBELET", &kubelet.display().to_string())).expect("written");
     std::fs::write(kubelet, texts[1]).expect("written");
     let line = ["coracle"].iter().chain(line).map(Into::into).chain(["--config".into(), config.into_os_string()]);

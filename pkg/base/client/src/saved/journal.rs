@@ -38,8 +38,8 @@ impl Journal {
     /// Replaces all objects atomically.
     pub fn replace(&mut self, objects: &Objects) -> io::Result<()> {
         let _turn = WRITING.lock();
-        if let Some(folder) = self.path.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        if let Some(directory) = self.path.parent() {
+            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
         self.rewrite(objects)
     }
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_line_costs_only_its_own_change() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
         fs::write(&path, b"\na [1]\nb [1]\na [2\xc3").unwrap();
         Journal::new(path.clone()).append(&objects(&[("b", None), ("c", Some("[3]"))])).unwrap();
         assert_eq!(read(&path).unwrap(), objects(&[("a", Some("[1]")), ("c", Some("[3]"))]));
@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn the_file_stays_in_proportion_to_its_objects() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
         let mut journal = Journal::new(path.clone());
         let large = format!("{:?}", "x".repeat(100_000));
         journal.replace(&objects(&[("a", Some("[1]"))])).unwrap();

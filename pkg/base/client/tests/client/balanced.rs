@@ -122,7 +122,7 @@ async fn an_unknown_server_is_not_trusted() {
     assert!(error.contains("InvalidCertificate"), "{error}");
 }
 
-/// The race is rare: with a busy processor, about one round in fifty meets it.
+/// The race is rare: with a busy CPU, about one round in fifty meets it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
 async fn a_request_ends_although_its_connection_closes_meanwhile() {
     let ca = Authority::generate("ca").unwrap();

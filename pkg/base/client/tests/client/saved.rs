@@ -9,15 +9,15 @@ use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::fake::{Script, Step, describe, event, list, map};
 
-fn start(folder: &Path, steps: Vec<Step>, shutdown: &Shutdown) -> Informer<ConfigMap> {
-    Informers::new(Script::new(steps).client(), shutdown.clone()).saved_in(folder).get(Scope::all())
+fn start(directory: &Path, steps: Vec<Step>, shutdown: &Shutdown) -> Informer<ConfigMap> {
+    Informers::new(Script::new(steps).client(), shutdown.clone()).saved_in(directory).get(Scope::all())
 }
 
 /// Runs an informer for a minute and returns the changes that it saw.
-async fn changes(folder: &Path, steps: Vec<Step>) -> Vec<String> {
+async fn changes(directory: &Path, steps: Vec<Step>) -> Vec<String> {
     let shutdown = Shutdown::new();
     let (sender, seen) = std::sync::mpsc::channel();
-    let _handler = start(folder, steps, &shutdown).handle(move |change| sender.send(describe(change)).unwrap());
+    let _handler = start(directory, steps, &shutdown).handle(move |change| sender.send(describe(change)).unwrap());
     tokio::time::sleep(Duration::from_secs(60)).await;
     shutdown.trigger();
     seen.try_iter().collect()
@@ -25,18 +25,18 @@ async fn changes(folder: &Path, steps: Vec<Step>) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn the_copy_stands_in_until_a_server_answers() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let events = vec![event("DELETED", map("a", 6)), event("MODIFIED", map("b", 7))];
-    changes(folder.path(), vec![list(5, &[map("a", 3), map("b", 4)]), Step::Open(events)]).await;
-    assert_eq!(changes(folder.path(), Vec::new()).await, ["+b@7"], "the server hangs");
+    changes(directory.path(), vec![list(5, &[map("a", 3), map("b", 4)]), Step::Open(events)]).await;
+    assert_eq!(changes(directory.path(), Vec::new()).await, ["+b@7"], "the server hangs");
     let late = std::iter::repeat_with(|| Step::Refused).take(8).chain([list(9, &[map("c", 9)])]).collect();
-    assert_eq!(changes(folder.path(), late).await, ["+b@7", "+c@9", "-b@7"]);
-    assert_eq!(changes(folder.path(), vec![list(10, &[map("d", 10)])]).await, ["+d@10"], "the server is prompt");
+    assert_eq!(changes(directory.path(), late).await, ["+b@7", "+c@9", "-b@7"]);
+    assert_eq!(changes(directory.path(), vec![list(10, &[map("d", 10)])]).await, ["+d@10"], "the server is prompt");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_copy_is_not_an_empty_list() {
-    let folder = tempfile::tempdir().unwrap();
-    let informer = start(folder.path(), Vec::new(), &Shutdown::new());
+    let directory = tempfile::tempdir().unwrap();
+    let informer = start(directory.path(), Vec::new(), &Shutdown::new());
     assert!(tokio::time::timeout(Duration::from_secs(60), informer.synced()).await.is_err());
 }

@@ -28,7 +28,7 @@ impl Collector for Process {
         let Ok(stat) = process.stat() else { return Ok(()) };
         let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
         encoder
-            .encode_descriptor("process_cpu_seconds", "Processor time.", None, MetricType::Counter)?
+            .encode_descriptor("process_cpu_seconds", "CPU time.", None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, f64, f64>(&seconds(stat.utime + stat.stime), None)?;
         let started = procfs::boot_time_secs().ok().map(|boot| boot as f64 + seconds(stat.starttime));
         let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::DISARM;
 use crate::storage::{Reach, is_writable, reaches};
 
-/// With fewer, the loss of one server ends the majority, and so would stop the pods of all other nodes.
+/// With fewer, the loss of one server ends the quorum, and so would stop the pods of all other nodes.
 pub const VOTERS_MIN: usize = 3;
 
 /// The timer in the kernel that acts when it is no longer fed.
@@ -37,7 +37,7 @@ pub enum Refusal {
     NoFilter(String),
     #[error("the local volume {0:?} ties it to its node; use storage that other machines can reach")]
     LocalVolume(String),
-    #[error("it writes to the host's folder {0:?}; mount that read-only, or use a PersistentVolume")]
+    #[error("it writes to the host's directory {0:?}; mount that read-only, or use a PersistentVolume")]
     HostPath(String),
     #[error("it belongs to a DaemonSet, which starts it on no other node")]
     DaemonSet,

@@ -9,12 +9,12 @@ use mvcc::{Limits, Operation, Store, Transaction};
 use super::*;
 use crate::archive::Contents;
 use crate::archive::Header;
-use crate::folder;
+use crate::directory;
 
 const NOW: u64 = 1_795_000_000;
 const LEASES: &str = "/registry/coordination.k8s.io/leases";
 
-/// Data folders on one disk, and the snapshot of a cluster.
+/// Data directories on one disk, and the snapshot of a cluster.
 struct Site {
     root: tempfile::TempDir,
     snapshot: PathBuf,
@@ -44,7 +44,7 @@ impl Site {
         let header =
             Header { node: "n".into(), created: 5, cluster: Some(7), earlier: vec![6], settings, ..Header::default() };
         let contents = Contents { header, files, state: store.snapshot() };
-        let saved = folder::save(&root.path().join("snapshots"), "x", &contents, &crate::Saving::default()).unwrap();
+        let saved = directory::save(&root.path().join("snapshots"), "x", &contents, &crate::Saving::default()).unwrap();
         let snapshot = root.path().join("snapshots").join(saved.name);
         Self { root, snapshot }
     }
@@ -83,7 +83,7 @@ async fn a_snapshot_can_be_restored_twice() {
     assert_eq!(fs::read_to_string(data.join("server/token")).unwrap(), "K10…::server:secret\n");
     let settings = fs::read_to_string(data.join("server").join(SETTINGS)).unwrap();
     assert_eq!(settings, r#"{"--cluster-domain":"a.b"}"#);
-    let keys_of = |folder: &Path| fs::read_to_string(folder.join("server-ca.key")).unwrap();
+    let keys_of = |directory: &Path| fs::read_to_string(directory.join("server-ca.key")).unwrap();
     assert_eq!(keys_of(&data.join("server/tls")), keys_of(&site.data("authority")));
 
     used(&data);
@@ -97,7 +97,7 @@ async fn a_snapshot_can_be_restored_twice() {
     node.shutdown().await;
 }
 
-/// Changes a folder as the first start of a server does.
+/// Changes a directory as the first start of a server does.
 fn used(data_dir: &Path) {
     fs::remove_file(data_dir.join("server").join(SETTINGS)).unwrap();
 }
@@ -113,11 +113,11 @@ fn restoring_the_wrong_snapshot_keeps_the_old_data() {
     assert_eq!(left_over(&site.data("data")), [aside]);
 }
 
-/// All files below a folder with their contents, except for the log's next segment, which is prepared in the
+/// All files below a directory with their contents, except for the log's next segment, which is prepared in the
 /// background.
-fn tree(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn tree(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_type().unwrap().is_dir() {
             files.extend(tree(&entry.path()));
         } else if entry.file_name() != "spare.log.new" {

@@ -26,7 +26,7 @@ pub struct ClusterInfo {
     /// Whether nodes share their images.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub embedded_registry: bool,
-    /// The authorities of the clients that may call the kubelet, PEM. The first one signs.
+    /// The CAs of the clients that may call the kubelet, PEM. The first one signs.
     pub client_ca: String,
     /// The same for servers. Earlier versions do not send it.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use backup::folder::Listed;
+use backup::directory::Listed;
 use backup::schedule::Schedule;
 use backup::{SnapshotKeeper, keeper};
 use component_base::Shutdown;
@@ -34,43 +34,43 @@ struct World {
     keeper: SnapshotKeeper,
     key: Arc<RecoveryKey>,
     reasons: Mutex<Vec<String>>,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl World {
     async fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (secret, public) = RecoveryKey::generate();
-        std::fs::create_dir(folder.path().join("server")).unwrap();
-        std::fs::write(folder.path().join("server/token"), "a-token").unwrap();
+        std::fs::create_dir(directory.path().join("server")).unwrap();
+        std::fs::write(directory.path().join("server/token"), "a-token").unwrap();
         let bucket = Bucket::on(Arc::new(InMemory::new()), "b", "a/folder".into(), LIMIT);
         // As Windows saves it.
         let key = RecoveryKey::parse(&secret.replace('\n', "\r\n")).unwrap();
-        Self::open(folder, Offsite::new(bucket, [public].into()), Arc::new(key)).await
+        Self::open(directory, Offsite::new(bucket, [public].into()), Arc::new(key)).await
     }
 
-    async fn open(folder: tempfile::TempDir, offsite: Offsite, key: Arc<RecoveryKey>) -> Self {
-        let server = folder.path().join("server");
+    async fn open(directory: tempfile::TempDir, offsite: Offsite, key: Arc<RecoveryKey>) -> Self {
+        let server = directory.path().join("server");
         let keeper = SnapshotKeeper::new(keeper::Source {
             storage: Storage::open(storage::Config::new(server.join("db"))).await.unwrap(),
             pki: pki::Pki::load_or_create(&server.join("tls"), &pki::Options::default()).unwrap(),
             token: server.join("token"),
-            folder: folder.path().join("snapshots"),
+            directory: directory.path().join("snapshots"),
             node: "n".to_owned(),
             settings: Default::default(),
             uploads: true,
         });
-        Self { offsite, keeper, key, reasons: Mutex::default(), _folder: folder }
+        Self { offsite, keeper, key, reasons: Mutex::default(), _directory: directory }
     }
 
     /// Another server with the same settings. Unless the restore `sees_bucket`, it is like one from a local file.
     async fn restored(&self, wanted: Wanted, sees_bucket: bool) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let Fetched { archive, replaces } = self.fetch(wanted).await.0.unwrap();
         let replaces = sees_bucket.then_some(replaces);
         let now = Timestamp::now().as_second().cast_unsigned();
-        backup::drill::restore_and_open((Path::new("log"), archive), replaces, folder.path(), now).unwrap();
-        Self::open(folder, Offsite::new(self.bucket().clone(), self.offsite.recipients.clone()), self.key.clone()).await
+        backup::drill::restore_and_open((Path::new("log"), archive), replaces, directory.path(), now).unwrap();
+        Self::open(directory, Offsite::new(self.bucket().clone(), self.offsite.recipients.clone()), self.key.clone()).await
     }
 
     fn bucket(&self) -> &Bucket {

@@ -29,7 +29,7 @@ async fn a_snapshot_from_before_a_restore_may_arrive_after_it() {
     let late = old.keeper.save("late", Arc::default()).await.unwrap();
     let new = old.restored(Wanted::default(), true).await;
     new.upload("x").await;
-    std::fs::copy(old.keeper.folder().join(&late.name), new.keeper.folder().join(&late.name)).unwrap();
+    std::fs::copy(old.keeper.directory().join(&late.name), new.keeper.directory().join(&late.name)).unwrap();
     new.offsite.upload(&new.keeper, &late).await.unwrap();
     assert_eq!(new.latest().await.unwrap().header.cluster, Some(new.cluster()));
 }

@@ -55,7 +55,7 @@ async fn snapshots_that_were_saved_earlier_are_uploaded_once() {
     let deleted = world.keeper.save("deleted", Arc::default()).await.unwrap();
     world.keeper.delete(&deleted.name).await.unwrap();
     let rotten = world.keeper.save("rotten", Arc::default()).await.unwrap();
-    let file = std::fs::File::options().write(true).open(world.keeper.folder().join(&rotten.name));
+    let file = std::fs::File::options().write(true).open(world.keeper.directory().join(&rotten.name));
     file.unwrap().set_len(rotten.size - 1).unwrap();
     world.serve(None, eventually(async || world.names().await.len() == 2)).await;
     assert_eq!(world.names().await[0], by_hand.name);

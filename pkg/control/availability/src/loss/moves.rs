@@ -61,10 +61,10 @@ fn permit_of(snapshot: &Snapshot, pod: &Pod) -> Option<Result<(), permit::Refusa
 }
 
 /// Nothing moves, and the permits of all other nodes end too. Adds the pods that stop there.
-pub fn without_majority<'a>(snapshot: &'a Snapshot, lost: &mut Vec<LostPod<'a>>, node: &str) -> Vec<Fate> {
+pub fn without_quorum<'a>(snapshot: &'a Snapshot, lost: &mut Vec<LostPod<'a>>, node: &str) -> Vec<Fate> {
     let stays = |pod: &LostPod<'_>| match is_part_of_node(pod.active) {
         true => Fate::EndsWithNode,
-        false => Fate::StaysDown(Obstacle::NoMajority),
+        false => Fate::StaysDown(Obstacle::NoQuorum),
     };
     let mut fates: Vec<Fate> = lost.iter().map(stays).collect();
     for active in snapshot.pods.iter().filter(|pod| pod.scheduled.node_name != node) {

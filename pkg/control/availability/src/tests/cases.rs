@@ -102,11 +102,11 @@ fn only_a_permit_that_the_node_has_confirmed_moves_a_pod() {
 }
 
 #[test]
-fn the_end_of_the_majority_stops_pods_with_permits_on_other_nodes() {
+fn the_end_of_the_quorum_stops_pods_with_permits_on_other_nodes() {
     let mut cluster = asking("b", json!({"pods": {"pods/w-0": "Network"}}));
     cluster.servers =
         ["a", "b", "c"].map(|name| Server { name: name.into(), voter: true, reachable: name != "c" }).into();
-    assert_eq!(cluster.verdict("w").message, "no majority of the servers is left to renew its permit");
+    assert_eq!(cluster.verdict("w").message, "no quorum of the servers is left to renew its permit");
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn an_import_with_a_digest_is_known_by_the_id_among_its_names() {
 }
 
 #[test]
-fn nothing_moves_without_a_majority() {
+fn nothing_moves_without_a_quorum() {
     for (voters, down, expected) in [
         (&["a"][..], "", "StaysDown NoMajority"),
         (&["b"], "", SPARE),

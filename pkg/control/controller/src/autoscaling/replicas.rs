@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::error::AutoscalerError;
 
-/// After its start, a pod may use much processor time for this long without being a sign of load.
+/// After its start, a pod may use much CPU time for this long without being a sign of load.
 const CPU_INITIALIZATION: Duration = Duration::from_secs(300);
 /// A pod that was not ready this long after its start has never been ready.
 const FIRST_READINESS: Duration = Duration::from_secs(30);
@@ -116,7 +116,7 @@ fn readiness(pod: &Pod) -> Option<(bool, Timestamp)> {
     Some((ready.status == "True", ready.last_transition_time.as_ref()?.0))
 }
 
-/// Whether the pod's processor usage may still be that of its start.
+/// Whether the pod's CPU usage may still be that of its start.
 fn is_warming_up(pod: &Pod, sample: &Sample, now: Timestamp) -> bool {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
     let (Some(started), Some((is_ready, since))) = (started, readiness(pod)) else { return true };

@@ -1,4 +1,4 @@
-//! Publishes the API server's authority as a ClusterTrustBundle, so that pods can mount it by the name of its signer.
+//! Publishes the API server's CA as a ClusterTrustBundle, so that pods can mount it by the name of its signer.
 
 use std::sync::Arc;
 

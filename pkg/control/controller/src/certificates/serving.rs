@@ -1,7 +1,7 @@
 //! Serving certificates of kubelets. Upstream leaves their approval to the administrator; here a node automatically
 //! gets one for its own name and for the addresses in its Node's status.
 //!
-//! Nodes write their own status, and the same authority also vouches for API servers. So an address counts only if no
+//! Nodes write their own status, and the same CA also vouches for API servers. So an address counts only if no
 //! other Node and no API server has it. All other requests wait for a person.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Signs approved requests with the cluster's authorities.
+//! Signs approved requests with the cluster's CAs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::skeleton::{Context, Error, SyncResult, ignore_not_found};
 
 const NAME: &str = "certificate";
 
-/// The authorities of the built-in signers.
+/// The CAs of the built-in signers.
 #[derive(Clone, Debug)]
 pub struct Signers {
     /// Signs client certificates of users and nodes.

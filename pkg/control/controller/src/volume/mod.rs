@@ -1,7 +1,7 @@
 //! Storage: claims get their volumes, and volumes without a claim are reclaimed.
 //!
 //! [`binder`] decides with [`plan`] (claims) and [`reclaim`] (volumes), and writes with `write`; [`ephemeral`] creates
-//! the claims of generic ephemeral volumes, [`local`] provisions volumes in folders of nodes, and [`attach`] attaches
+//! the claims of generic ephemeral volumes, [`local`] provisions volumes in directories of nodes, and [`attach`] attaches
 //! volumes to the nodes of their pods. Start reading at [`binder`].
 
 pub mod attach;

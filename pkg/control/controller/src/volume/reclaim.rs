@@ -91,7 +91,7 @@ fn undeletable(volume: &Volume, live: &PersistentVolume) -> Option<String> {
         Source::HostPath if !path.starts_with("/tmp/") => {
             return Some(format!("host_path deleter only supports /tmp/.+ but received provided {path}"));
         }
-        // Upstream removes folders below /tmp on the controllers' machine, which is not where the pods' data are.
+        // Upstream removes directories below /tmp on the controllers' machine, which is not where the pods' data are.
         Source::HostPath | Source::Nfs => "no deletable volume plugin matched",
         Source::Other => "no volume plugin matched",
     };

@@ -173,7 +173,7 @@ async fn pods_bring_their_claims() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn local_folders_serve_as_volumes() {
+async fn local_directories_serve_as_volumes() {
     let nodes = Nodes::default();
     let local_storage = LocalStorage::Enabled { path: "/data/storage".to_owned() };
     let (api, shutdown) = start_with(Options { local_storage, nodes: nodes.clone(), ..Options::default() }).await;
@@ -205,10 +205,10 @@ async fn local_folders_serve_as_volumes() {
     let bound = until_phase(&api, &path, "Bound").await;
     let name = format!("pvc-{}", data["metadata"]["uid"].as_str().unwrap());
     assert_eq!(bound["spec"]["volumeName"], name);
-    let folder = format!("/data/storage/{name}_default_data");
-    assert_eq!(nodes.folders(), [("n".to_owned(), folder.clone())]);
+    let directory = format!("/data/storage/{name}_default_data");
+    assert_eq!(nodes.directories(), [("n".to_owned(), directory.clone())]);
     let volume = until_phase(&api, &format!("{VOLUMES}/{name}"), "Bound").await;
-    assert_eq!(volume["spec"]["local"]["path"], folder);
+    assert_eq!(volume["spec"]["local"]["path"], directory);
     assert_eq!(volume["metadata"]["annotations"]["local.path.provisioner/selected-node"], "n");
 
     // While the node is unreachable the data stay, and are removed when it returns.
@@ -221,10 +221,10 @@ async fn local_folders_serve_as_volumes() {
             .then_some(())
     })
     .await;
-    assert_eq!(nodes.folders().len(), 1);
+    assert_eq!(nodes.directories().len(), 1);
     nodes.set_away("n", false);
     until(&api, &format!("{VOLUMES}/{name}"), |code, _| (code == 404).then_some(())).await;
-    assert_eq!(nodes.folders(), []);
+    assert_eq!(nodes.directories(), []);
     shutdown.trigger();
 }
 

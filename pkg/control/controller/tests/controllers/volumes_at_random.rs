@@ -187,7 +187,7 @@ impl World {
         }
     }
 
-    /// No folder may be removed that somebody could still want.
+    /// No directory may be removed that somebody could still want.
     fn check_removals(&self) {
         for (node, path) in self.nodes.removed() {
             let volume = volume_of(&path);
@@ -203,7 +203,7 @@ impl World {
         let volumes = self.list(VOLUMES).await;
         let mut wrong: Vec<String> = claims.iter().filter_map(|claim| judge_claim(claim, &volumes)).collect();
         wrong.extend(volumes.iter().filter_map(|volume| judge_volume(volume, &claims)));
-        for (node, path) in self.nodes.folders() {
+        for (node, path) in self.nodes.directories() {
             let is_of = |volume: &Value| volume["spec"]["local"]["path"] == path.as_str();
             // Retained data stay, even if somebody deletes the PersistentVolume.
             if !volumes.iter().any(is_of) && !self.retained.contains(volume_of(&path)) {
@@ -226,7 +226,7 @@ impl World {
     }
 }
 
-/// The name of the volume that a folder belongs to.
+/// The name of the volume that a directory belongs to.
 fn volume_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap().split('_').next().unwrap()
 }
@@ -374,6 +374,6 @@ async fn nobody_loses_data_and_no_two_share_them() {
     };
     let claims = phases(world.list(CLAIMS).await);
     let volumes = phases(world.list(VOLUMES).await);
-    eprintln!("claims {claims:?}, volumes {volumes:?}, {} folders removed", world.nodes.removed().len());
+    eprintln!("claims {claims:?}, volumes {volumes:?}, {} directories removed", world.nodes.removed().len());
     shutdown.trigger();
 }

@@ -263,15 +263,15 @@ async fn an_extender_binds_its_pods() {
 
 #[tokio::test]
 async fn certificates_are_checked() {
-    let authority = pki::Authority::generate("extenders").expect("an authority");
+    let authority = pki::Authority::generate("extenders").expect("a CA");
     let sans = pki::Sans { hostnames: vec!["scheduler.test".to_owned()], ips: Vec::new() };
     let identity = pki::Identity::new(&authority.issue_server("extender", &[], &sans).expect("a certificate"));
     let roots = pki::tls::roots([authority.cert()]).expect("roots");
     let mut tls = pki::tls::server_config(&identity.expect("an identity"), roots).expect("a configuration");
     // The server above speaks only HTTP/1.1.
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("ca.pem");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("ca.pem");
     std::fs::write(&file, authority.cert_pem()).expect("written");
     let ca = format!("caFile: '{}'", file.display());
     for (settings, works) in [

@@ -17,9 +17,9 @@ struct Bench {
 impl Bench {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder(dir.path().to_owned());
-        folder.set_settings(&Settings { watchdog: dir.path().join("watchdog"), ..Settings::default() }).unwrap();
-        Self { pods: Pods::load(folder).unwrap(), dir }
+        let directory = Directory(dir.path().to_owned());
+        directory.set_settings(&Settings { watchdog: dir.path().join("watchdog"), ..Settings::default() }).unwrap();
+        Self { pods: Pods::load(directory).unwrap(), dir }
     }
 
     async fn cover(&mut self, means: Means) -> Answer {
@@ -58,7 +58,7 @@ async fn a_successor_stops_the_pod_whose_permit_has_ended() {
     assert_eq!(bench.cover(Means::Network).await, Answer::Yes);
     assert!(matches!(bench.pods.allow("uid", true).await, Err(Error::NoSandbox)));
     let mut child = bench.run_pod();
-    bench.pods = Pods::load(Folder(bench.dir.path().to_owned())).unwrap();
+    bench.pods = Pods::load(Directory(bench.dir.path().to_owned())).unwrap();
     bench.pods.tend().await;
     assert_eq!(bench.pods.allow("uid", true).await.unwrap(), Answer::Yes);
     assert!(child.try_wait().unwrap().is_none());

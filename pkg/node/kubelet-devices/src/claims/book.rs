@@ -276,8 +276,8 @@ mod tests {
 
     #[test]
     fn a_claim_is_prepared_for_its_first_pod_and_released_with_its_last() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("claims.json");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("claims.json");
         let mut book = Book::open(file.clone());
         let shared = || claim("shared", "1", &json!([result("a", &[]), result("b", &[])]));
         let own = || claim("own", "2", &json!([result("a", &[])]));
@@ -323,8 +323,8 @@ mod tests {
 
     #[test]
     fn an_unreadable_file_is_kept_aside() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("claims.json");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("claims.json");
         for text in ["{", "{\"version\": 2, \"claims\": {}}", "{\"version\": 1}"] {
             std::fs::write(&file, text).expect("written");
             assert!(read(&file).is_err(), "{text}");

@@ -111,29 +111,29 @@ fn pod(uid: &str, claims: &[&str]) -> Pod {
 }
 
 /// A kubelet's claims with the driver registered.
-fn open(folder: &Path, client: &client::Client) -> Claims {
-    let claims = Claims::open(folder, Some(client.clone()));
-    let socket = folder.join("dra.sock");
+fn open(directory: &Path, client: &client::Client) -> Claims {
+    let claims = Claims::open(directory, Some(client.clone()));
+    let socket = directory.join("dra.sock");
     claims.drivers.add(DRIVER, Plugin::new(&socket, &socket, &["v1.DRAPlugin".to_owned()]).expect("a plugin"));
     claims
 }
 
-fn serve(folder: &Path) -> (Driver, tokio_util::task::AbortOnDropHandle<std::io::Error>) {
+fn serve(directory: &Path) -> (Driver, tokio_util::task::AbortOnDropHandle<std::io::Error>) {
     let driver = Driver::default();
-    let listener = UnixListener::bind(folder.join("dra.sock")).expect("a socket");
+    let listener = UnixListener::bind(directory.join("dra.sock")).expect("a socket");
     let serving = tokio::spawn(device_plugin::serve(listener, DraPluginServer::new(driver.clone())));
     (driver, tokio_util::task::AbortOnDropHandle::new(serving))
 }
 
 #[tokio::test]
 async fn devices_are_prepared_once_kept_over_a_restart_and_released() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (driver, _serving) = serve(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let (driver, _serving) = serve(directory.path());
     let client = server(&[("x", || allocated(DRIVER)), ("y", || allocated(DRIVER))]);
     let one = pod("one", &["x", "y"]);
     let two = pod("two", &["x"]);
 
-    let claims = open(folder.path(), &client);
+    let claims = open(directory.path(), &client);
     assert!(!claims.knows(&one) && claims.knows(&pod("none", &[])));
     claims.prepare(&one, None).await.expect("prepared");
     claims.prepare(&two, None).await.expect("prepared");
@@ -145,7 +145,7 @@ async fn devices_are_prepared_once_kept_over_a_restart_and_released() {
     assert_eq!((health.len(), health[0].name.as_str()), (1, "claim:x/b"));
 
     // After a restart, containers get the same, and the driver is asked only for new pods.
-    let claims = open(folder.path(), &client);
+    let claims = open(directory.path(), &client);
     assert!(claims.knows(&one));
     assert_eq!(devices(&claims, 0), all);
     claims.unprepare("one").await.expect("released");
@@ -157,8 +157,8 @@ async fn devices_are_prepared_once_kept_over_a_restart_and_released() {
 
 #[tokio::test]
 async fn pods_are_told_why_their_devices_are_not_ready() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (driver, _serving) = serve(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let (driver, _serving) = serve(directory.path());
     let client = server(&[
         ("early", || json!({})),
         ("unallocated", || json!({"reservedFor": [{"resource": "pods", "name": "one", "uid": "one"}]})),
@@ -166,7 +166,7 @@ async fn pods_are_told_why_their_devices_are_not_ready() {
         ("refused", || allocated(DRIVER)),
         ("skipped", || allocated(DRIVER)),
     ]);
-    let claims = open(folder.path(), &client);
+    let claims = open(directory.path(), &client);
     for (name, why, is_noted) in [
         ("missing", "fetch ResourceClaim missing: ", false),
         ("early", "pod one (one) is not allowed to use ResourceClaim early (uid-early)", false),
@@ -186,9 +186,9 @@ async fn pods_are_told_why_their_devices_are_not_ready() {
 
 #[tokio::test]
 async fn devices_with_one_name_have_one_health() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let _serving = serve(folder.path());
-    let claims = open(folder.path(), &server(&[("twins", || allocated(DRIVER))]));
+    let directory = tempfile::tempdir().expect("a directory");
+    let _serving = serve(directory.path());
+    let claims = open(directory.path(), &server(&[("twins", || allocated(DRIVER))]));
     let pod = pod("one", &["twins"]);
     claims.prepare(&pod, None).await.expect("prepared");
     assert_eq!(claims.health(&pod, &pod.containers()[0])[0].resources.as_ref().map(Vec::len), Some(1));

@@ -28,8 +28,8 @@ use self::book::{Book, ContainerKey, Given, Shortage};
 pub use self::book::{Device, Grant, Mount};
 pub use self::plugins::run;
 
-/// The folder for the plugins' sockets, below the kubelet's folder.
-const FOLDER: &str = "device-plugins";
+/// The directory for the plugins' sockets, below the kubelet's directory.
+const DIRECTORY: &str = "device-plugins";
 /// Some plugins prepare a device for half a minute.
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -55,7 +55,7 @@ pub enum DeviceError {
 /// All devices of this node.
 #[derive(Debug)]
 pub struct Devices {
-    folder: PathBuf,
+    directory: PathBuf,
     /// The file of the book.
     file: PathBuf,
     book: Mutex<Book>,
@@ -74,7 +74,7 @@ impl Devices {
         // Until their plugins are back.
         book.lose_all();
         Self {
-            folder: root_dir.join(FOLDER),
+            directory: root_dir.join(DIRECTORY),
             file,
             book: Mutex::new(book),
             plugins: Mutex::default(),

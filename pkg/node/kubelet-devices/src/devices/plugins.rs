@@ -24,11 +24,11 @@ pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// Serves registrations until it is dropped.
 pub async fn run(devices: Arc<Devices>, wake: Wake) {
-    let folder = &devices.folder;
-    let listener = match listen(folder) {
+    let directory = &devices.directory;
+    let listener = match listen(directory) {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::error!(folder = %folder.display(), %error, "device plugins cannot register");
+            tracing::error!(directory = %directory.display(), %error, "device plugins cannot register");
             return std::future::pending().await;
         }
     };
@@ -38,17 +38,17 @@ pub async fn run(devices: Arc<Devices>, wake: Wake) {
 }
 
 /// Plugins notice a new kubelet when its socket is recreated, or when their own is gone.
-fn listen(folder: &Path) -> std::io::Result<UnixListener> {
-    std::fs::create_dir_all(folder)?;
-    for entry in std::fs::read_dir(folder)?.flatten() {
+fn listen(directory: &Path) -> std::io::Result<UnixListener> {
+    std::fs::create_dir_all(directory)?;
+    for entry in std::fs::read_dir(directory)?.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_socket()) {
             std::fs::remove_file(entry.path())?;
         }
     }
     // Plugins connect at once, and a new socket refuses connections for a moment.
-    let new = folder.join(".kubelet.sock");
+    let new = directory.join(".kubelet.sock");
     let listener = UnixListener::bind(&new)?;
-    std::fs::rename(new, folder.join(KUBELET_SOCKET))?;
+    std::fs::rename(new, directory.join(KUBELET_SOCKET))?;
     Ok(listener)
 }
 
@@ -101,7 +101,7 @@ impl Registration for Desk {
 /// Follows the devices of a plugin until it ends.
 async fn follow(devices: Arc<Devices>, wake: Wake, request: RegisterRequest) {
     let resource = request.resource_name;
-    let client = DevicePluginClient::new(csi::connect(&devices.folder.join(&request.endpoint)));
+    let client = DevicePluginClient::new(csi::connect(&devices.directory.join(&request.endpoint)));
     // Many plugins name their options only when they are asked.
     let asked = csi::call(super::LIMIT, client.clone().get_device_plugin_options(Empty {})).await;
     let plugin = Plugin { client: client.clone(), options: asked.ok().or(request.options).unwrap_or_default() };

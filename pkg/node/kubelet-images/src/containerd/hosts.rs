@@ -20,26 +20,26 @@ fn is_foreign(file: &Path) -> bool {
 }
 
 /// Fails if the user has a file of their own for one of the registries.
-pub fn check(folder: &Path, registries: &Registries) -> Result<(), Error> {
-    let mut files = all(registries).into_keys().map(|name| folder.join(name).join(FILE));
+pub fn check(directory: &Path, registries: &Registries) -> Result<(), Error> {
+    let mut files = all(registries).into_keys().map(|name| directory.join(name).join(FILE));
     files.find(|file| is_foreign(file)).map_or(Ok(()), |file| Err(Error::OwnHostsFile(file)))
 }
 
-pub fn write(folder: &Path, registries: &Registries) -> Result<(), Error> {
-    check(folder, registries)?;
+pub fn write(directory: &Path, registries: &Registries) -> Result<(), Error> {
+    check(directory, registries)?;
     let wanted = all(registries);
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let file = entry.path().join(FILE);
         if file.exists() && !is_foreign(&file) && !wanted.contains_key(&*entry.file_name().to_string_lossy()) {
             fs::remove_file(&file).map_err(io_error(format!("removing {}", file.display())))?;
-            // An empty folder would hide the defaults. One with the user's certificates stays.
+            // An empty directory would hide the defaults. One with the user's certificates stays.
             let _ = fs::remove_dir(entry.path());
         }
     }
     for (name, text) in wanted {
-        let file = folder.join(&name).join(FILE);
+        let file = directory.join(&name).join(FILE);
         if !fs::read_to_string(&file).is_ok_and(|present| present == text) {
-            fs::create_dir_all(folder.join(name)).map_err(io_error(format!("writing {}", file.display())))?;
+            fs::create_dir_all(directory.join(name)).map_err(io_error(format!("writing {}", file.display())))?;
             // A file that a power cut has left empty would count as the user's.
             durable::write_private(&file, text.as_bytes())?;
         }
@@ -47,7 +47,7 @@ pub fn write(folder: &Path, registries: &Registries) -> Result<(), Error> {
     Ok(())
 }
 
-/// The texts by the names of their folders.
+/// The texts by the names of their directories.
 fn all(registries: &Registries) -> BTreeMap<String, String> {
     let with_tls = registries.configs.iter().filter(|(_, config)| config.tls.is_some()).map(|(host, _)| host);
     let names = registries.mirrors.keys().chain(with_tls).map(|name| if name == HUB.1 { HUB.0 } else { name });
@@ -120,12 +120,12 @@ mod tests {
 
     #[test]
     fn generated_files_come_and_go_and_those_of_the_user_stay() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let text = "mirrors: {docker.io: {endpoint: [b.example, a.example]}}\nconfigs: {a.example: {tls: {insecure_skip_verify: true}}}";
         let mut registries = Registries::parse(text.as_bytes()).expect("a good file");
         let hub = |registries: &Registries| {
-            write(folder.path(), registries).expect("written");
-            fs::read_to_string(folder.path().join("docker.io/hosts.toml")).ok()?.parse::<toml::Table>().ok()
+            write(directory.path(), registries).expect("written");
+            fs::read_to_string(directory.path().join("docker.io/hosts.toml")).ok()?.parse::<toml::Table>().ok()
         };
         let file = hub(&registries).expect("TOML");
         assert_eq!(file["server"].as_str(), Some("https://registry-1.docker.io/v2"));
@@ -133,14 +133,14 @@ mod tests {
         let verified: Vec<_> =
             hosts.iter().map(|(url, host)| (url.as_str(), host.get("skip_verify").is_none())).collect();
         assert_eq!(verified, [("https://b.example/v2", true), ("https://a.example/v2", false)]);
-        assert_eq!(asked_for(folder.path(), "docker.io"), ["b.example", "a.example", "registry-1.docker.io"]);
-        assert_eq!(asked_for(folder.path(), "other:5000"), ["other:5000"]);
+        assert_eq!(asked_for(directory.path(), "docker.io"), ["b.example", "a.example", "registry-1.docker.io"]);
+        assert_eq!(asked_for(directory.path(), "other:5000"), ["other:5000"]);
 
         registries.has_only_mirrors = true;
         assert_eq!(hub(&registries).expect("TOML")["server"].as_str(), Some("https://a.example/v2"));
 
-        fs::write(folder.path().join("a.example/hosts.toml"), "server = 'mine'").expect("written");
-        assert!(matches!(write(folder.path(), &registries), Err(Error::OwnHostsFile(_))));
-        assert!(hub(&Registries::default()).is_none() && folder.path().join("a.example/hosts.toml").exists());
+        fs::write(directory.path().join("a.example/hosts.toml"), "server = 'mine'").expect("written");
+        assert!(matches!(write(directory.path(), &registries), Err(Error::OwnHostsFile(_))));
+        assert!(hub(&Registries::default()).is_none() && directory.path().join("a.example/hosts.toml").exists());
     }
 }

@@ -41,10 +41,10 @@ pub struct Options {
     pub state: PathBuf,
     pub cni_bin_dir: PathBuf,
     pub cni_conf_dir: PathBuf,
-    /// The `certs.d` folder with registry mirrors and certificates.
+    /// The `certs.d` directory with registry mirrors and certificates.
     pub registry_config_dir: PathBuf,
     pub registries: Registries,
-    /// The folder with the user's additions to the configuration.
+    /// The directory with the user's additions to the configuration.
     pub drop_in_dir: Option<PathBuf>,
     /// The runtimes besides runc.
     pub runtimes: Vec<runtimes::Handler>,
@@ -217,8 +217,8 @@ pub async fn stop(options: &Options) -> Result<(), Error> {
 
 /// Writes the configuration. A containerd that runs with another one is stopped; its containers keep running.
 async fn configure(options: &Options) -> Result<(), Error> {
-    for folder in [&options.root, &options.state, &options.cni_bin_dir, &options.cni_conf_dir] {
-        fs::create_dir_all(folder).map_err(io_error(format!("creating {}", folder.display())))?;
+    for directory in [&options.root, &options.state, &options.cni_bin_dir, &options.cni_conf_dir] {
+        fs::create_dir_all(directory).map_err(io_error(format!("creating {}", directory.display())))?;
     }
     hosts::write(&options.registry_config_dir, &options.registries)?;
     let file = options.config_file();

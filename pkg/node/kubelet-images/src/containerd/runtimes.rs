@@ -12,8 +12,8 @@ pub const KNOWN: [(&str, &str, &str); 3] = [
     ("nvidia", "nvidia-container-runtime", RUNC_SHIM),
     ("runsc", "containerd-shim-runsc-v1", "io.containerd.runsc.v1"),
 ];
-/// Debian's folders, which a service's PATH may lack, and that of NVIDIA's operator.
-const FOLDERS: [&str; 7] =
+/// Debian's directories, which a service's PATH may lack, and that of NVIDIA's operator.
+const DIRECTORIES: [&str; 7] =
     ["/usr/local/bin", "/usr/bin", "/usr/local/sbin", "/usr/sbin", "/sbin", "/bin", "/usr/local/nvidia/toolkit"];
 
 #[derive(Clone, Debug)]
@@ -30,9 +30,9 @@ pub fn installed() -> Vec<Handler> {
         .collect()
 }
 
-/// Finds a program on PATH, or in the usual folders.
+/// Finds a program on PATH, or in the usual directories.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(FOLDERS.iter().map(|folder| Path::new(folder).to_owned()));
-    folders.map(|folder| folder.join(program)).find(|file| file.is_file())
+    let directories = std::env::split_paths(&path).chain(DIRECTORIES.iter().map(|directory| Path::new(directory).to_owned()));
+    directories.map(|directory| directory.join(program)).find(|file| file.is_file())
 }

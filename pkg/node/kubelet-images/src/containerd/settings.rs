@@ -153,9 +153,9 @@ fn generated(options: &Options, runc: &Path, machine: &Machine) -> Table {
     Table::deserialize(all).unwrap_or_default()
 }
 
-/// The `*.toml` files of a folder, by name.
-fn drop_ins(folder: Option<&Path>) -> Result<Vec<(PathBuf, Table)>, Error> {
-    let entries = folder.and_then(|folder| fs::read_dir(folder).ok()).into_iter().flatten().flatten();
+/// The `*.toml` files of a directory, by name.
+fn drop_ins(directory: Option<&Path>) -> Result<Vec<(PathBuf, Table)>, Error> {
+    let entries = directory.and_then(|directory| fs::read_dir(directory).ok()).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|ending| ending == "toml"));
     files.sort();
@@ -220,14 +220,14 @@ mod tests {
 
     #[test]
     fn drop_ins_add_to_sections_and_wrong_ones_are_named() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let machine =
             Machine { may_lower_oom_score: true, systemd_cgroups: false, snapshotter: "overlayfs", apparmor: false };
-        let drop_in_dir = Some(folder.path().to_owned());
+        let drop_in_dir = Some(directory.path().to_owned());
         let default_runtime = Some("kata".to_owned());
         let options = Options { drop_in_dir, default_runtime, ..Options::below(Path::new("/data")) };
         let with = |text: &str| {
-            fs::write(folder.path().join("10.toml"), text).expect("written");
+            fs::write(directory.path().join("10.toml"), text).expect("written");
             config_toml(&options, Path::new("/runc"), &machine).map_err(|error| error.to_string())
         };
         let kata = format!(

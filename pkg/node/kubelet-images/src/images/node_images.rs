@@ -117,7 +117,7 @@ impl Images {
                 pulls.entry(image).or_insert_with_key(start);
             }
         };
-        import::folder::follow(containerd, &*self.service, directory, root_dir, pull_all).await;
+        import::directory::follow(containerd, &*self.service, directory, root_dir, pull_all).await;
     }
 
     async fn pull_listed(self: Arc<Self>, image: String) {

@@ -87,8 +87,8 @@ struct Provider {
 pub struct CredentialProviders(Vec<Provider>);
 
 impl CredentialProviders {
-    /// Reads a CredentialProviderConfig whose programs are in `folder`.
-    pub fn read(config: &Path, folder: &Path) -> Result<Self, ProvidersError> {
+    /// Reads a CredentialProviderConfig whose programs are in `directory`.
+    pub fn read(config: &Path, directory: &Path) -> Result<Self, ProvidersError> {
         let file: File = parse_settings(std::fs::File::open(config).map_err(SettingsError::from)?)?;
         let is_config =
             file.api_version.starts_with("kubelet.config.k8s.io/") && file.kind == "CredentialProviderConfig";
@@ -96,9 +96,9 @@ impl CredentialProviders {
             return Err(ProvidersError::Kind);
         }
         let provider = |settings: Settings| {
-            let program = folder.join(&settings.name);
+            let program = directory.join(&settings.name);
             let why = if settings.name.contains('/') || !program.is_file() {
-                format!("there is no such program in {}", folder.display())
+                format!("there is no such program in {}", directory.display())
             } else if settings.match_images.is_empty() || duration(&settings.default_cache_duration).is_none() {
                 "matchImages and a defaultCacheDuration such as 12h are required".to_owned()
             } else if !settings.api_version.starts_with("credentialprovider.kubelet.k8s.io/") {
@@ -200,9 +200,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_provider_runs_once_for_its_registry() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let config = folder.path().join("config.yaml");
-        let calls = folder.path().join("calls");
+        let directory = tempfile::tempdir().expect("a directory");
+        let config = directory.path().join("config.yaml");
+        let calls = directory.path().join("calls");
         let response = r#"{"kind": "CredentialProviderResponse", "cacheKeyType": "Registry",
             "auth": {"*.dkr.ecr.*.example": {"username": "AWS", "password": "p"}}}"#;
         let provider = serde_json::json!({
@@ -219,7 +219,7 @@ mod tests {
         }
         let calls = std::fs::read_to_string(calls).expect("it ran");
         assert!(calls.contains("example/a:1") && !calls.contains("example/b:1"), "{calls}");
-        let missing = CredentialProviders::read(&config, folder.path()).err().expect("refused").to_string();
+        let missing = CredentialProviders::read(&config, directory.path()).err().expect("refused").to_string();
         assert!(missing.contains("no such program"), "{missing}");
     }
 }

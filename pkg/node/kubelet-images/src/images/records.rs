@@ -184,15 +184,15 @@ mod tests {
 
     #[test]
     fn a_private_image_needs_the_same_secret_or_login() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let records = Records::open(folder.path());
+        let directory = tempfile::tempdir().expect("a directory");
+        let records = Records::open(directory.path());
         assert!(records.allow(&image("app", "id"), &[]), "an imported image");
         records.begin("app");
         records.begin("app");
         records.end("app");
-        assert!(!Records::open(folder.path()).allow(&image("app", "id"), &[]), "after a crash during the second pull");
+        assert!(!Records::open(directory.path()).allow(&image("app", "id"), &[]), "after a crash during the second pull");
         records.pulled("id", Some(&login("s", "right")));
-        let records = Records::open(folder.path());
+        let records = Records::open(directory.path());
         assert!(
             !records.allow(&image("app", "id"), &[]) && !records.allow(&image("alias", "id"), &[login("t", "wrong")])
         );
@@ -210,10 +210,10 @@ mod tests {
 
     #[test]
     fn a_damaged_file_opens_no_image() {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::write(folder.path().join("pulled-images.json"), "{").expect("written");
-        Records::open(folder.path()).pulled("public-id", None);
-        let records = Records::open(folder.path());
+        let directory = tempfile::tempdir().expect("a directory");
+        std::fs::write(directory.path().join("pulled-images.json"), "{").expect("written");
+        Records::open(directory.path()).pulled("public-id", None);
+        let records = Records::open(directory.path());
         assert!(!records.allow(&image("app", "id"), &[]) && records.allow(&image("public", "public-id"), &[]));
     }
 }

@@ -175,15 +175,15 @@ mod tests {
 
     #[test]
     fn plain_and_compressed_layouts_are_read_leaves_first() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let plain = layout("example.com/pause:1");
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gzip.write_all(&plain).expect("packed");
         let zstd = zstd::encode_all(plain.as_slice(), 1).expect("packed");
         for (name, data) in [("a.tar", plain), ("a.tar.gz", gzip.finish().expect("packed")), ("a.tar.zst", zstd)] {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             std::fs::write(&path, data).expect("written");
-            let contents = read(&path, folder.path()).expect(name);
+            let contents = read(&path, directory.path()).expect(name);
             assert_eq!(contents.names.first().map(|(n, _)| n.as_str()), Some("example.com/pause:1"), "{name}");
             let image = pause::image().expect("an image");
             let order: Vec<&str> = contents.parts.iter().map(|p| p.digest.as_str()).collect();
@@ -194,8 +194,8 @@ mod tests {
 
     #[test]
     fn what_is_no_image_is_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("x.tar");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("x.tar");
         let untagged = pack([("manifest.json", r#"[{"Config": "c", "RepoTags": null, "Layers": []}]"#), ("c", "{}")]);
         for (data, says) in [
             (untagged, "by its name"),
@@ -204,7 +204,7 @@ mod tests {
             (b"junk".to_vec(), "archive"),
         ] {
             std::fs::write(&path, data).expect("written");
-            let error = read(&path, folder.path()).err().expect("refused").to_string();
+            let error = read(&path, directory.path()).err().expect("refused").to_string();
             assert!(error.contains(says), "{error}");
         }
     }

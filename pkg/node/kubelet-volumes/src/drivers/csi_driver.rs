@@ -8,7 +8,7 @@ use k8s_openapi::api::storage::v1::CSIDriver;
 use kubelet_base::warn_once;
 
 use super::CsiHost;
-use super::usual_folder::View;
+use super::usual_directory::View;
 use super::{Driver, node_object};
 
 /// The reason why a CSI driver is not registered. It gets the message, which is upstream's.

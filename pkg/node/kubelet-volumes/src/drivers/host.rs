@@ -11,7 +11,7 @@ use super::Drivers;
 #[derive(Clone)]
 pub struct CsiHost {
     pub node_name: String,
-    /// The kubelet's folder.
+    /// The kubelet's directory.
     pub root_dir: PathBuf,
     /// `None` on a node without an API server.
     pub client: Option<Client>,

@@ -5,7 +5,7 @@ pub mod csi_driver;
 mod host;
 mod in_use;
 pub mod node_object;
-pub mod usual_folder;
+pub mod usual_directory;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::in_use::InUse;
-use self::usual_folder::View;
+use self::usual_directory::View;
 
 pub use host::CsiHost;
 

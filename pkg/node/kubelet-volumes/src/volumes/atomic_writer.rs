@@ -1,4 +1,4 @@
-//! Writes volumes whose files change atomically. The files are in a timestamped folder that the symbolic link `..data`
+//! Writes volumes whose files change atomically. The files are in a timestamped directory that the symbolic link `..data`
 //! points to, and every visible name is a link through `..data`. Replacing that one link changes all files at once, and
 //! readers can watch `..data` for it.
 
@@ -28,46 +28,46 @@ pub struct File {
 /// Files by the one spelling of their path that a directory listing gives.
 type CleanFiles<'a> = BTreeMap<String, &'a File>;
 
-/// Makes `folder` contain exactly `files`; does nothing if it already does. `group` is the pod's fsGroup.
-pub fn write(folder: &Path, files: &Files, group: Option<Group>) -> io::Result<()> {
+/// Makes `directory` contain exactly `files`; does nothing if it already does. `group` is the pod's fsGroup.
+pub fn write(directory: &Path, files: &Files, group: Option<Group>) -> io::Result<()> {
     let cleaned = files.iter().map(|(path, file)| Ok((clean(path)?, file)));
     let files = &cleaned.collect::<io::Result<CleanFiles<'_>>>()?;
-    fs::create_dir_all(folder)?;
+    fs::create_dir_all(directory)?;
     // A tmpfs keeps its sticky bit, as on Kubernetes.
-    let sticky = fs::metadata(folder)?.permissions().mode() & 0o1000;
-    fs::set_permissions(folder, fs::Permissions::from_mode(sticky | if group.is_some() { 0o2777 } else { 0o777 }))?;
+    let sticky = fs::metadata(directory)?.permissions().mode() & 0o1000;
+    fs::set_permissions(directory, fs::Permissions::from_mode(sticky | if group.is_some() { 0o2777 } else { 0o777 }))?;
     if let Some(group) = group {
-        lchown(folder, None, Some(group.number()?))?;
+        lchown(directory, None, Some(group.number()?))?;
     }
-    let current = fs::read_link(folder.join(DATA)).ok().map(|name| folder.join(name));
+    let current = fs::read_link(directory.join(DATA)).ok().map(|name| directory.join(name));
     if let Some(current) = &current
         && holds(current, files, group)?
     {
         // An earlier attempt may have been interrupted before it linked the names.
-        return link_names(folder, files);
+        return link_names(directory, files);
     }
-    let fresh = make_dated(folder)?;
+    let fresh = make_dated(directory)?;
     let written = files.iter().try_for_each(|(path, file)| write_file(&fresh, path, file));
     if let Err(error) = written.and_then(|()| group.map_or(Ok(()), |group| ownership::apply(&fresh, group))) {
         let _ = fs::remove_dir_all(&fresh);
         return Err(error);
     }
-    let _ = fs::remove_file(folder.join(DATA_NEW));
+    let _ = fs::remove_file(directory.join(DATA_NEW));
     let name = fresh.file_name().map(PathBuf::from).unwrap_or_default();
-    symlink(&name, folder.join(DATA_NEW))?;
-    fs::rename(folder.join(DATA_NEW), folder.join(DATA))?;
-    link_names(folder, files)?;
-    remove_old(folder, &fresh)
+    symlink(&name, directory.join(DATA_NEW))?;
+    fs::rename(directory.join(DATA_NEW), directory.join(DATA))?;
+    link_names(directory, files)?;
+    remove_old(directory, &fresh)
 }
 
-/// Whether `folder` was ever written completely.
-pub fn is_whole(folder: &Path) -> bool {
-    folder.join(DATA).is_dir()
+/// Whether `directory` was ever written completely.
+pub fn is_whole(directory: &Path) -> bool {
+    directory.join(DATA).is_dir()
 }
 
-/// Removes the timestamped folders that are no longer in use.
-fn remove_old(folder: &Path, current: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+/// Removes the timestamped directories that are no longer in use.
+fn remove_old(directory: &Path, current: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let is_dated = entry.file_name().to_string_lossy().starts_with("..") && entry.file_type()?.is_dir();
         if is_dated && entry.path() != current {
@@ -86,17 +86,17 @@ fn clean(path: &str) -> io::Result<String> {
     Ok(names.join("/"))
 }
 
-fn make_dated(folder: &Path) -> io::Result<PathBuf> {
+fn make_dated(directory: &Path) -> io::Result<PathBuf> {
     let now = jiff::Timestamp::now();
     let date = now.strftime("%Y_%m_%d_%H_%M_%S");
-    let path = folder.join(format!("..{date}.{:09}{:04}", now.subsec_nanosecond(), rand::random::<u16>() % 10_000));
+    let path = directory.join(format!("..{date}.{:09}{:04}", now.subsec_nanosecond(), rand::random::<u16>() % 10_000));
     fs::create_dir(&path)?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
     Ok(path)
 }
 
-fn write_file(folder: &Path, path: &str, file: &File) -> io::Result<()> {
-    let target = folder.join(path);
+fn write_file(directory: &Path, path: &str, file: &File) -> io::Result<()> {
+    let target = directory.join(path);
     if let Some(parent) = target.parent() {
         fs::create_dir_all(parent)?;
     }
@@ -105,15 +105,15 @@ fn write_file(folder: &Path, path: &str, file: &File) -> io::Result<()> {
     file.user.map_or(Ok(()), |user| lchown(&target, Some(user), None))
 }
 
-/// Whether the timestamped folder has exactly these files.
-fn holds(folder: &Path, files: &CleanFiles<'_>, group: Option<Group>) -> io::Result<bool> {
+/// Whether the timestamped directory has exactly these files.
+fn holds(directory: &Path, files: &CleanFiles<'_>, group: Option<Group>) -> io::Result<bool> {
     let mut present = BTreeSet::new();
-    collect(folder, folder, &mut present)?;
+    collect(directory, directory, &mut present)?;
     if present.len() != files.len() || !files.keys().all(|path| present.contains(path)) {
         return Ok(false);
     }
     for (path, file) in files {
-        let target = folder.join(path);
+        let target = directory.join(path);
         let metadata = fs::metadata(&target)?;
         let given = group.map_or(0, |group| group.bits(false));
         let same_mode = metadata.mode() & 0o700 == (file.mode | given) & 0o700;
@@ -124,8 +124,8 @@ fn holds(folder: &Path, files: &CleanFiles<'_>, group: Option<Group>) -> io::Res
     Ok(true)
 }
 
-fn collect(root: &Path, folder: &Path, into: &mut BTreeSet<String>) -> io::Result<()> {
-    let Ok(entries) = fs::read_dir(folder) else {
+fn collect(root: &Path, directory: &Path, into: &mut BTreeSet<String>) -> io::Result<()> {
+    let Ok(entries) = fs::read_dir(directory) else {
         return Ok(());
     };
     for entry in entries {
@@ -142,21 +142,21 @@ fn collect(root: &Path, folder: &Path, into: &mut BTreeSet<String>) -> io::Resul
 }
 
 /// Links the visible names (the first component of each path) through `..data`, and removes those that are gone.
-fn link_names(folder: &Path, files: &CleanFiles<'_>) -> io::Result<()> {
+fn link_names(directory: &Path, files: &CleanFiles<'_>) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for name in &wanted {
-        let link = folder.join(name);
+        let link = directory.join(name);
         if fs::symlink_metadata(&link).is_err() {
             symlink(Path::new(DATA).join(name), link)?;
         }
     }
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
         // Whatever is not a link is the mount point of another volume.
         if entry.file_type()?.is_symlink() && !name.starts_with("..") && !wanted.contains(name.as_ref()) {
-            fs::remove_file(folder.join(name.as_ref()))?;
+            fs::remove_file(directory.join(name.as_ref()))?;
         }
     }
     Ok(())
@@ -173,35 +173,35 @@ mod tests {
 
     fn temporary(name: &str) -> PathBuf {
         let path = std::env::temp_dir().join(format!("coracle-{name}-{}", rand::random::<u64>()));
-        fs::create_dir_all(&path).expect("a folder");
+        fs::create_dir_all(&path).expect("a directory");
         path
     }
 
     #[test]
     fn updates_swap_all_files_and_remove_old_ones() {
-        let folder = temporary("atomic");
-        write(&folder, &files(&[("a", "1"), ("dir/b", "2")]), None).expect("written");
-        let first = fs::read_link(folder.join(DATA)).expect("a link");
-        assert_eq!(fs::read_to_string(folder.join("dir/b")).expect("b"), "2");
-        write(&folder, &files(&[("a", "1"), ("dir/b", "2")]), None).expect("the same again");
-        assert_eq!(fs::read_link(folder.join(DATA)).expect("a link"), first, "nothing changed");
-        write(&folder, &files(&[("a", "3")]), None).expect("changed");
-        assert_eq!(fs::read_to_string(folder.join("a")).expect("a"), "3");
-        assert!(!folder.join("dir").exists() && !folder.join(first).exists());
-        fs::remove_dir_all(folder).expect("removed");
+        let directory = temporary("atomic");
+        write(&directory, &files(&[("a", "1"), ("dir/b", "2")]), None).expect("written");
+        let first = fs::read_link(directory.join(DATA)).expect("a link");
+        assert_eq!(fs::read_to_string(directory.join("dir/b")).expect("b"), "2");
+        write(&directory, &files(&[("a", "1"), ("dir/b", "2")]), None).expect("the same again");
+        assert_eq!(fs::read_link(directory.join(DATA)).expect("a link"), first, "nothing changed");
+        write(&directory, &files(&[("a", "3")]), None).expect("changed");
+        assert_eq!(fs::read_to_string(directory.join("a")).expect("a"), "3");
+        assert!(!directory.join("dir").exists() && !directory.join(first).exists());
+        fs::remove_dir_all(directory).expect("removed");
     }
 
     #[test]
     fn what_was_interrupted_is_finished() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let at = folder.path();
+        let directory = tempfile::tempdir().expect("a directory");
+        let at = directory.path();
         let both = files(&[("a", "1"), ("b", "2")]);
-        // A file and a folder with the same name.
+        // A file and a directory with the same name.
         write(at, &files(&[("a", "1"), ("a/b", "2")]), None).expect_err("it cannot be both");
         assert!(!is_whole(at) && fs::read_dir(at).expect("a list").next().is_none(), "something is left behind");
         write(at, &both, None).expect("written");
         fs::remove_file(at.join("b")).expect("as if it had not come that far");
-        fs::create_dir(at.join("..2026_01_01_00_00_00.0")).expect("a folder");
+        fs::create_dir(at.join("..2026_01_01_00_00_00.0")).expect("a directory");
         write(at, &both, None).expect("finished");
         assert!(is_whole(at) && at.join("b").exists());
         write(at, &files(&[("a", "3")]), None).expect("changed");
@@ -210,9 +210,9 @@ mod tests {
     }
 
     #[test]
-    fn a_group_may_read_files_and_enter_folders() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let at = folder.path();
+    fn a_group_may_read_files_and_enter_directories() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let at = directory.path();
         // A group of the test's user, because only root may assign files to other groups.
         let id = i64::from(fs::metadata(at).expect("it is there").gid());
         let group = Some(Group { id, only_on_mismatch: false, read_only: true });
@@ -228,16 +228,16 @@ mod tests {
 
     #[test]
     fn names_that_leave_the_volume_are_refused() {
-        let folder = temporary("escape");
+        let directory = temporary("escape");
         for bad in ["../x", "/etc/x", "..data", "a/../../b", "", ".", "./..data"] {
-            assert!(write(&folder, &files(&[(bad, "")]), None).is_err(), "{bad}");
+            assert!(write(&directory, &files(&[(bad, "")]), None).is_err(), "{bad}");
         }
-        fs::remove_dir_all(folder).expect("removed");
+        fs::remove_dir_all(directory).expect("removed");
     }
 
     #[test]
-    fn a_folder_keeps_its_sticky_bit() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn a_directory_keeps_its_sticky_bit() {
+        let root = tempfile::tempdir().expect("a directory");
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o1777)).expect("set");
         write(root.path(), &Files::new(), None).expect("written");
         assert_eq!(fs::metadata(root.path()).expect("it is there").mode() & 0o7777, 0o1777);
@@ -245,11 +245,11 @@ mod tests {
 
     #[test]
     fn every_spelling_of_a_path_gives_the_same_file() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let versions = ["./a/b", "a//b", "a/./b", "a/b/", "a/b/.", "a/b"].map(|path| {
-            write(folder.path(), &files(&[(path, "1")]), None).expect(path);
-            assert_eq!(fs::read_to_string(folder.path().join("a/b")).expect(path), "1");
-            fs::read_link(folder.path().join(DATA)).expect("a link")
+            write(directory.path(), &files(&[(path, "1")]), None).expect(path);
+            assert_eq!(fs::read_to_string(directory.path().join("a/b")).expect(path), "1");
+            fs::read_link(directory.path().join(DATA)).expect("a link")
         });
         assert_eq!(BTreeSet::from(versions).len(), 1, "unchanged content was written again");
     }

@@ -33,7 +33,7 @@ pub struct Ingredients<'a> {
     pub images: &'a VolumeImages,
     /// The volumes whose files get the pod's SELinux label.
     pub labelled: &'a BTreeSet<String>,
-    /// The folder for the bind mounts of subPaths.
+    /// The directory for the bind mounts of subPaths.
     pub sub_paths: &'a Path,
     pub pod: &'a Pod,
     pub container: &'a Container,
@@ -257,7 +257,7 @@ mod tests {
         {"name": "folder", "mountPath": "/app/var/cache"}, {"name": "outer", "mountPath": "/app/"},
         {"name": "file", "mountPath": "/app/extra"}, {"name": "file", "mountPath": "/app/keys/extra"},
         {"name": "folder", "mountPath": "/app/var/cache/deeper"}]}]}});
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let at = |path: &str| root.path().join(path);
         let fill = |content: &str| {
             let files = [("keys/a".to_owned(), File { content: content.into(), mode: 0o644, user: None })];

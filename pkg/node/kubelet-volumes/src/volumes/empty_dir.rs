@@ -29,8 +29,8 @@ impl VolumePlugin for EmptyDir {
 
     async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
         let source = request.spec.volume.empty_dir.clone().unwrap_or_default();
-        make(&request.folder, &source, request.context.pod, request.context.resources.memory)?;
-        Ok(Made { path: request.folder.clone(), ..Made::default() })
+        make(&request.directory, &source, request.context.pod, request.context.resources.memory)?;
+        Ok(Made { path: request.directory.clone(), ..Made::default() })
     }
 }
 
@@ -85,16 +85,16 @@ fn page_size(pod: &Pod) -> Result<String, MediumError> {
 fn make(path: &Path, source: &EmptyDirVolumeSource, pod: &Pod, memory: i64) -> Result<(), VolumeError> {
     let group = Group::of(pod, false);
     let (system, options) = match Medium::of(source, pod)? {
-        Medium::Disk => return make_folder(path, group),
+        Medium::Disk => return make_directory(path, group),
         Medium::Memory => ("tmpfs", memory_options(source, pod, memory, group)),
         Medium::HugePages(size) => ("hugetlbfs", format!("{},pagesize={size}", owner_options(0o777, group))),
     };
     mount_memory(path, system, options)
 }
 
-/// Mounts a file system that lives in memory, unless the folder is a mount point already.
+/// Mounts a file system that lives in memory, unless the directory is a mount point already.
 pub(super) fn mount_memory(path: &Path, system: &str, options: String) -> Result<(), VolumeError> {
-    std::fs::create_dir_all(path).map_err(io_error("making the folder"))?;
+    std::fs::create_dir_all(path).map_err(io_error("making the directory"))?;
     if is_mounted(path) {
         return Ok(());
     }
@@ -108,20 +108,20 @@ pub(super) fn mount_memory(path: &Path, system: &str, options: String) -> Result
     mounted.map_err(|e| io_error(format!("mounting a {system}"))(e.into()))
 }
 
-/// The folder gets its final name when it is complete.
-fn make_folder(path: &Path, group: Option<Group>) -> Result<(), VolumeError> {
+/// The directory gets its final name when it is complete.
+fn make_directory(path: &Path, group: Option<Group>) -> Result<(), VolumeError> {
     if path.is_dir() {
         return Ok(());
     }
     // Volume names cannot start with dots.
     let unfinished = path.with_file_name(format!("..{}", path.file_name().unwrap_or_default().display()));
-    std::fs::create_dir_all(&unfinished).map_err(io_error("making the folder"))?;
+    std::fs::create_dir_all(&unfinished).map_err(io_error("making the directory"))?;
     std::fs::set_permissions(&unfinished, std::fs::Permissions::from_mode(0o777))
         .map_err(io_error("setting its mode"))?;
     if let Some(group) = group {
         ownership::apply(&unfinished, group).map_err(io_error("giving it to the fsGroup"))?;
     }
-    std::fs::rename(&unfinished, path).map_err(io_error("naming the folder"))
+    std::fs::rename(&unfinished, path).map_err(io_error("naming the directory"))
 }
 
 /// Mount options for owner and mode, so that they are correct from the start.
@@ -158,8 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_its_group_did_not_get_is_not_there() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn a_directory_that_its_group_did_not_get_is_not_there() {
+        let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("volumes/scratch");
         let source = EmptyDirVolumeSource::default();
         for _ in 0..2 {

@@ -35,12 +35,12 @@ impl VolumePlugin for FromApi {
     async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
         let payload = payload::collect(request.context, request.spec.volume).await?;
         let group = Group::of(request.context.pod, true);
-        // Running containers of an older version see the folder on disk, and would not see a mount above it.
-        let is_unused = || std::fs::read_dir(&request.folder).map_or(true, |mut files| files.next().is_none());
+        // Running containers of an older version see the directory on disk, and would not see a mount above it.
+        let is_unused = || std::fs::read_dir(&request.directory).map_or(true, |mut files| files.next().is_none());
         if request.context.plugins.has_secrets_in_memory && request.spec.volume.config_map.is_none() && is_unused() {
-            mount_memory(&request.folder, "tmpfs", "mode=1777".to_owned())?;
+            mount_memory(&request.directory, "tmpfs", "mode=1777".to_owned())?;
         }
-        atomic_writer::write(&request.folder, &payload.files, group).map_err(io_error("writing the volume"))?;
-        Ok(Made { path: request.folder.clone(), read_only: true, renew_at: payload.renew_at })
+        atomic_writer::write(&request.directory, &payload.files, group).map_err(io_error("writing the volume"))?;
+        Ok(Made { path: request.directory.clone(), read_only: true, renew_at: payload.renew_at })
     }
 }

@@ -37,10 +37,10 @@ fn check(source: &HostPathVolumeSource) -> Result<(), VolumeError> {
     let path = Path::new(&source.path);
     let kind = source.type_.as_deref().unwrap_or_default();
     match kind {
-        // The runtime creates a missing folder.
+        // The runtime creates a missing directory.
         "" => return Ok(()),
         "DirectoryOrCreate" if !path.exists() => {
-            fs::create_dir_all(path).map_err(io_error("making the folder"))?;
+            fs::create_dir_all(path).map_err(io_error("making the directory"))?;
             let mode = fs::Permissions::from_mode(0o755);
             return fs::set_permissions(path, mode).map_err(io_error("setting its mode"));
         }

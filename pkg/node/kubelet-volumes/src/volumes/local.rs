@@ -1,4 +1,4 @@
-//! A folder or disk of this node as a PersistentVolume. The scheduler places its pods on this node.
+//! A directory or disk of this node as a PersistentVolume. The scheduler places its pods on this node.
 
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Component, Path, PathBuf};
@@ -16,12 +16,12 @@ use super::ownership::Group;
 use super::tools::Tools;
 use super::unseen::bind_for_pod;
 use super::{
-    Backing, Failure, Folders, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, growth, io_error,
+    Backing, Failure, Directories, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, growth, io_error,
     link_device,
 };
 
 pub struct Local {
-    folders: Folders,
+    directories: Directories,
     tools: Arc<dyn Tools>,
     disks: Disks<Device>,
     /// By path, because the first pod that uses a volume decides its group.
@@ -76,11 +76,11 @@ impl VolumePlugin for Local {
     }
 
     async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
-        let made = Made { path: request.folder.clone(), read_only: request.spec.is_read_only(), ..Made::default() };
+        let made = Made { path: request.directory.clone(), read_only: request.spec.is_read_only(), ..Made::default() };
         let from = PathBuf::from(source(request.spec).map(|source| source.path.as_str()).unwrap_or_default());
         check(&from)?;
         if request.spec.is_device() {
-            let link = request.folder.clone();
+            let link = request.directory.clone();
             request.threads.run(move || link_to(&from, &link)).await?;
             return Ok(made);
         }
@@ -113,9 +113,9 @@ impl VolumePlugin for Local {
 }
 
 impl Local {
-    pub fn new(folders: Folders, tools: Arc<dyn Tools>) -> Self {
-        let disks = Disks::new(folders.clone(), tools.clone());
-        Self { folders, tools, disks, turns: Turns::default() }
+    pub fn new(directories: Directories, tools: Arc<dyn Tools>) -> Self {
+        let disks = Disks::new(directories.clone(), tools.clone());
+        Self { directories, tools, disks, turns: Turns::default() }
     }
 
     async fn stage(
@@ -133,7 +133,7 @@ impl Local {
     /// Bind-mounts the volume for the pod, and applies the pod's fsGroup unless other pods already use the volume.
     async fn bind(&self, request: &Request<'_>, from: &Path, made: &Made) -> Result<(), Failure> {
         let wanted = Group::of(request.context.pod, false).filter(|_| !made.read_only);
-        let pods = self.folders.all_pods().to_owned();
+        let pods = self.directories.all_pods().to_owned();
         let from = from.to_owned();
         let at = made.path.clone();
         let bound = request.threads.run(move || {
@@ -195,7 +195,7 @@ fn link_to(device: &Path, link: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Whether the path is a block device; false for a folder.
+/// Whether the path is a block device; false for a directory.
 fn is_disk(path: &Path) -> Result<bool, Failure> {
     match std::fs::metadata(path).map(|found| found.file_type()) {
         Err(_) => Err(Failure { step: Step::NewMounter, why: missing(path) }),
@@ -219,9 +219,9 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_a_folder_or_a_disk() {
-        let root = tempfile::tempdir().expect("a folder");
-        assert!(!is_disk(root.path()).expect("a folder"));
+    fn a_volume_is_a_directory_or_a_disk() {
+        let root = tempfile::tempdir().expect("a directory");
+        assert!(!is_disk(root.path()).expect("a directory"));
         let missing = root.path().join("missing");
         let why = format!("path \"{}\" does not exist", missing.display());
         for (path, step, why) in [
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_device_must_be_one() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let link = root.path().join("devices/pv");
         for (path, why) in
             [("/nonexistent", "path \"/nonexistent\" does not exist"), ("/dev/null", "/dev/null is not a block device")]

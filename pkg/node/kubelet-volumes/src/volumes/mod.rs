@@ -11,7 +11,7 @@ mod disks;
 mod downward;
 mod empty_dir;
 mod error;
-mod folders;
+mod directories;
 mod from_api;
 mod growth;
 mod host_path;
@@ -53,7 +53,7 @@ pub use container::{mount_statuses, wants_recursive_read_only};
 pub use error::gone_is_fine;
 pub(crate) use error::io_error;
 pub use error::{Failure, Step, VolumeError};
-pub use folders::Folders;
+pub use directories::Directories;
 pub use image::fault as image_fault;
 pub use pod::{Part, PodVolumes, Troubles};
 pub use selinux::has_selinux;
@@ -91,8 +91,8 @@ pub struct Made {
 pub struct Request<'a> {
     pub context: &'a Context<'a>,
     pub spec: &'a Spec<'a>,
-    /// The volume's own folder, which may not exist yet. For a block device, the link to it.
-    pub folder: PathBuf,
+    /// The volume's own directory, which may not exist yet. For a block device, the link to it.
+    pub directory: PathBuf,
     /// The result of the previous call, if there is one since the kubelet's start and nothing has failed since.
     pub made: Option<&'a Made>,
     pub threads: &'a pod::Threads,
@@ -103,7 +103,7 @@ pub struct Remains<'a> {
     pub uid: &'a str,
     /// Equals [`Spec::name`].
     pub name: String,
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub is_device: bool,
 }
 
@@ -153,7 +153,7 @@ pub trait VolumePlugin: Send + Sync {
     /// Sets up or updates the volume. Called on every sync of the pod.
     async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure>;
 
-    /// Releases everything except the volume's folder, which the caller unmounts and removes afterwards.
+    /// Releases everything except the volume's directory, which the caller unmounts and removes afterwards.
     async fn tear_down(&self, _remains: &Remains<'_>) -> Result<(), VolumeError> {
         Ok(())
     }
@@ -174,7 +174,7 @@ pub trait VolumePlugin: Send + Sync {
 
 /// All volume types of this node.
 pub struct Plugins {
-    pub folders: Folders,
+    pub directories: Directories,
     has_secrets_in_memory: bool,
     certificates: certificates::Certificates,
     all: Vec<Box<dyn VolumePlugin>>,
@@ -184,21 +184,21 @@ pub struct Plugins {
 }
 
 impl Plugins {
-    pub fn new(folders: Folders) -> Self {
+    pub fn new(directories: Directories) -> Self {
         let tools: Arc<dyn tools::Tools> = Arc::new(tools::Installed);
         let mut all: Vec<Box<dyn VolumePlugin>> = vec![
             Box::new(empty_dir::EmptyDir),
             Box::new(host_path::HostPath),
             Box::new(image::Image),
-            Box::new(local::Local::new(folders.clone(), tools.clone())),
-            Box::new(disks::Disks::<disks::iscsi::Iscsi>::new(folders.clone(), tools.clone())),
-            Box::new(disks::Disks::<disks::fc::Fc>::new(folders.clone(), tools.clone())),
+            Box::new(local::Local::new(directories.clone(), tools.clone())),
+            Box::new(disks::Disks::<disks::iscsi::Iscsi>::new(directories.clone(), tools.clone())),
+            Box::new(disks::Disks::<disks::fc::Fc>::new(directories.clone(), tools.clone())),
             Box::new(nfs::Nfs(tools.clone())),
         ];
         all.extend(from_api::TYPES.iter().map(|of| Box::new(from_api::FromApi(of)) as Box<dyn VolumePlugin>));
         let certificates = certificates::Certificates::new(tools);
         Self {
-            folders,
+            directories,
             has_secrets_in_memory: false,
             certificates,
             all,

@@ -1,4 +1,4 @@
-//! Reads the mount table, and removes folders without ever touching mounted data.
+//! Reads the mount table, and removes directories without ever touching mounted data.
 
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
@@ -12,9 +12,9 @@ use rustix::mount::MountPropagationFlags;
 
 const TABLE: &str = "/proc/self/mountinfo";
 
-/// The mount points at and below `folder`, deepest first. A folder with two mounts appears twice.
-pub fn mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut below = parse(&std::fs::read_to_string(TABLE)?, folder);
+/// The mount points at and below `directory`, deepest first. A directory with two mounts appears twice.
+pub fn mounts_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut below = parse(&std::fs::read_to_string(TABLE)?, directory);
     below.sort_by_key(|path| std::cmp::Reverse(path.components().count()));
     Ok(below)
 }
@@ -41,8 +41,8 @@ fn mounts(table: &str) -> impl Iterator<Item = Mount<'_>> {
     })
 }
 
-fn parse(table: &str, folder: &Path) -> Vec<PathBuf> {
-    mounts(table).map(|mount| mount.at).filter(|path| path.starts_with(folder)).collect()
+fn parse(table: &str, directory: &Path) -> Vec<PathBuf> {
+    mounts(table).map(|mount| mount.at).filter(|path| path.starts_with(directory)).collect()
 }
 
 pub fn is_mounted(path: &Path) -> bool {
@@ -54,25 +54,25 @@ fn place<'t>(table: &'t str, path: &Path) -> io::Result<(Mount<'t>, PathBuf)> {
     // If two mounts have the same mount point, the later one hides the other.
     let holding = mounts(table).filter(|mount| path.starts_with(&mount.at));
     let mount = holding.max_by_key(|mount| mount.at.components().count());
-    let mount = mount.ok_or_else(|| io::Error::other("the folder is on no file system"))?;
+    let mount = mount.ok_or_else(|| io::Error::other("the directory is on no file system"))?;
     let place = mount.root.join(path.strip_prefix(&mount.at).map_err(io::Error::other)?);
     Ok((mount, place))
 }
 
-/// The mount points below `folder` that show the same files as `path`.
-pub fn binds_of(path: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// The mount points below `directory` that show the same files as `path`.
+pub fn binds_of(path: &Path, directory: &Path) -> io::Result<Vec<PathBuf>> {
     let path = path.canonicalize()?;
     let table = std::fs::read_to_string(TABLE)?;
     let (mount, place) = place(&table, &path)?;
-    let same = |one: &Mount<'_>| one.system == mount.system && one.root == place && one.at.starts_with(folder);
+    let same = |one: &Mount<'_>| one.system == mount.system && one.root == place && one.at.starts_with(directory);
     Ok(mounts(&table).filter(same).map(|one| one.at).collect())
 }
 
-/// Makes mounts below `folder` visible on the whole node, wherever they are created. systemd configures machines like
+/// Makes mounts below `directory` visible on the whole node, wherever they are created. systemd configures machines like
 /// that by default.
-pub fn share(folder: &Path) -> io::Result<()> {
+pub fn share(directory: &Path) -> io::Result<()> {
     let table = std::fs::read_to_string(TABLE)?;
-    let (mount, _) = place(&table, folder)?;
+    let (mount, _) = place(&table, directory)?;
     if mount.is_shared {
         return Ok(());
     }
@@ -80,12 +80,12 @@ pub fn share(folder: &Path) -> io::Result<()> {
     Ok(rustix::mount::mount_change(&mount.at, MountPropagationFlags::SHARED)?)
 }
 
-/// Whether a folder, or anything in it, is mounted anywhere, including in containers, or contains a mount.
-pub fn is_mounted_anywhere(folder: &Path) -> io::Result<bool> {
+/// Whether a directory, or anything in it, is mounted anywhere, including in containers, or contains a mount.
+pub fn is_mounted_anywhere(directory: &Path) -> io::Result<bool> {
     let own = std::fs::read_to_string(TABLE)?;
-    let (below, place) = place(&own, folder)?;
+    let (below, place) = place(&own, directory)?;
     let uses = |table: &str| mounts(table).any(|one| one.system == below.system && one.root.starts_with(&place));
-    if uses(&own) || mounts(&own).any(|mount| mount.at.starts_with(folder)) {
+    if uses(&own) || mounts(&own).any(|mount| mount.at.starts_with(directory)) {
         return Ok(true);
     }
     // Each container has its own mount table.
@@ -101,9 +101,9 @@ pub fn is_mounted_anywhere(folder: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Unmounts everything at and below `folder`, without waiting for servers that do not respond.
-pub fn unmount_below(folder: &Path) -> io::Result<()> {
-    for path in mounts_below(folder)? {
+/// Unmounts everything at and below `directory`, without waiting for servers that do not respond.
+pub fn unmount_below(directory: &Path) -> io::Result<()> {
+    for path in mounts_below(directory)? {
         rustix::mount::unmount(&path, rustix::mount::UnmountFlags::DETACH)?;
     }
     Ok(())
@@ -116,19 +116,19 @@ fn unescape(text: &str) -> String {
         .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
-/// Removes a folder with its contents. Fails if there is a mount inside, and never touches the mounted files, which may
+/// Removes a directory with its contents. Fails if there is a mount inside, and never touches the mounted files, which may
 /// belong to a claim.
 ///
-/// Nested folders are moved to the top before their parent is removed, so the depth is unlimited.
-pub fn remove_tree(folder: &Path) -> io::Result<()> {
-    if is_mounted(folder) {
+/// Nested directories are moved to the top before their parent is removed, so the depth is unlimited.
+pub fn remove_tree(directory: &Path) -> io::Result<()> {
+    if is_mounted(directory) {
         return Err(Errno::BUSY.into());
     }
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let top = match rustix::fs::openat(CWD, folder, flags, Mode::empty()) {
+    let top = match rustix::fs::openat(CWD, directory, flags, Mode::empty()) {
         Err(Errno::NOENT) => return Ok(()),
         // A symbolic link or a file.
-        Err(Errno::NOTDIR | Errno::LOOP) => return std::fs::remove_file(folder),
+        Err(Errno::NOTDIR | Errno::LOOP) => return std::fs::remove_file(directory),
         opened => opened?,
     };
     loop {
@@ -140,38 +140,38 @@ pub fn remove_tree(folder: &Path) -> io::Result<()> {
             remove(&top, &name)?;
         }
     }
-    std::fs::remove_dir(folder)
+    std::fs::remove_dir(directory)
 }
 
-/// Removes one entry of `top`. If it is a folder, its subfolders become entries of `top`.
+/// Removes one entry of `top`. If it is a directory, its subdirectories become entries of `top`.
 fn remove(top: &OwnedFd, name: &CStr) -> io::Result<()> {
     if unlink(top, name)? {
         return Ok(());
     }
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let here = ResolveFlags::BENEATH | ResolveFlags::NO_XDEV;
-    let folder = rustix::fs::openat2(top, name, flags, Mode::empty(), here)?;
-    for entry in names(&folder)? {
-        if !unlink(&folder, &entry)? {
+    let directory = rustix::fs::openat2(top, name, flags, Mode::empty(), here)?;
+    for entry in names(&directory)? {
+        if !unlink(&directory, &entry)? {
             let fresh = format!(".removed-{:016x}", rand::random::<u64>());
-            rustix::fs::renameat(&folder, &entry, top, fresh)?;
+            rustix::fs::renameat(&directory, &entry, top, fresh)?;
         }
     }
     Ok(rustix::fs::unlinkat(top, name, AtFlags::REMOVEDIR)?)
 }
 
-/// Returns false for a folder.
-fn unlink(folder: &OwnedFd, name: &CStr) -> io::Result<bool> {
-    match rustix::fs::unlinkat(folder, name, AtFlags::empty()) {
+/// Returns false for a directory.
+fn unlink(directory: &OwnedFd, name: &CStr) -> io::Result<bool> {
+    match rustix::fs::unlinkat(directory, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => Ok(true),
         Err(Errno::ISDIR) => Ok(false),
         Err(error) => Err(error.into()),
     }
 }
 
-fn names(folder: &OwnedFd) -> io::Result<Vec<CString>> {
+fn names(directory: &OwnedFd) -> io::Result<Vec<CString>> {
     let mut names = Vec::new();
-    for entry in rustix::fs::Dir::read_from(folder)? {
+    for entry in rustix::fs::Dir::read_from(directory)? {
         let name = entry?.file_name().to_owned();
         if !matches!(name.to_bytes(), b"." | b"..") {
             names.push(name);
@@ -199,17 +199,17 @@ mod tests {
         assert_eq!(read, [("98:0", PathBuf::from("/mnt1"), PathBuf::from("/mnt2"), false)]);
         let shared = table.replace("master:1", "master:1 shared:5");
         assert!(mounts(&shared).all(|mount| mount.is_shared));
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         assert!(!is_mounted_anywhere(root.path()).expect("read"));
         assert!(is_mounted_anywhere(Path::new("/proc")).expect("read"));
     }
 
     #[test]
     fn trees_of_any_depth_go_and_links_lead_nowhere() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let outside = root.path().join("outside");
         let tree = root.path().join("tree");
-        std::fs::create_dir_all(&outside).expect("a folder");
+        std::fs::create_dir_all(&outside).expect("a directory");
         std::fs::write(outside.join("kept"), "x").expect("written");
         let deep = (0..300).fold(tree.clone(), |path, _| path.join("deeper"));
         std::fs::create_dir_all(&deep).expect("folders");

@@ -41,7 +41,7 @@ impl VolumePlugin for Nfs {
     async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
         let source = source(request.spec).cloned().unwrap_or_default();
         let read_only = source.read_only.unwrap_or(false) || request.spec.is_read_only();
-        let made = Made { path: request.folder.clone(), read_only, renew_at: None };
+        let made = Made { path: request.directory.clone(), read_only, renew_at: None };
         if !is_mounted(&made.path) {
             std::fs::create_dir_all(&made.path).map_err(io_error("making the mount point"))?;
             let arguments = arguments(&source, request.spec.mount_options(), read_only, &made.path);

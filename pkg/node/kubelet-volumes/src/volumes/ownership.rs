@@ -13,7 +13,7 @@ use super::gone_is_fine;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     pub id: i64,
-    /// Change nothing if the volume's top folder already belongs to the group.
+    /// Change nothing if the volume's top directory already belongs to the group.
     pub only_on_mismatch: bool,
     pub read_only: bool,
 }
@@ -30,44 +30,44 @@ impl Group {
         u32::try_from(self.id).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))
     }
 
-    /// The permissions that a file or folder gets in addition to its own.
-    pub fn bits(self, folder: bool) -> u32 {
-        bits(folder, self.read_only)
+    /// The permissions that a file or directory gets in addition to its own.
+    pub fn bits(self, directory: bool) -> u32 {
+        bits(directory, self.read_only)
     }
 }
 
-/// Sets the group, its permissions, and setgid on folders for everything at and below `path`, without following
+/// Sets the group, its permissions, and setgid on directories for everything at and below `path`, without following
 /// symbolic links.
 ///
-/// The top folder comes last, so that it shows whether the rest was completed. Other pods may use the volume meanwhile.
+/// The top directory comes last, so that it shows whether the rest was completed. Other pods may use the volume meanwhile.
 pub fn apply(path: &Path, group: Group) -> io::Result<()> {
     let id = group.number()?;
     if group.only_on_mismatch && fits(path, id, group.read_only)? {
         return Ok(());
     }
-    let mut folders = vec![path.to_owned()];
+    let mut directories = vec![path.to_owned()];
     let mut at = 0;
-    while let Some(folder) = folders.get(at).cloned() {
+    while let Some(directory) = directories.get(at).cloned() {
         at += 1;
-        for entry in std::fs::read_dir(&folder)? {
-            give_entry(&entry?.path(), id, group.read_only, &mut folders)?;
+        for entry in std::fs::read_dir(&directory)? {
+            give_entry(&entry?.path(), id, group.read_only, &mut directories)?;
         }
     }
-    folders.iter().rev().try_for_each(|folder| gone_is_fine(give(folder, id, group.read_only).map(drop)))
+    directories.iter().rev().try_for_each(|directory| gone_is_fine(give(directory, id, group.read_only).map(drop)))
 }
 
-fn give_entry(path: &Path, id: u32, read_only: bool, folders: &mut Vec<PathBuf>) -> io::Result<()> {
+fn give_entry(path: &Path, id: u32, read_only: bool, directories: &mut Vec<PathBuf>) -> io::Result<()> {
     match std::fs::symlink_metadata(path) {
-        Ok(metadata) if metadata.is_dir() => folders.push(path.to_owned()),
+        Ok(metadata) if metadata.is_dir() => directories.push(path.to_owned()),
         Ok(_) => gone_is_fine(give(path, id, read_only))?,
         Err(error) => gone_is_fine(Err(error))?,
     }
     Ok(())
 }
 
-fn bits(folder: bool, read_only: bool) -> u32 {
+fn bits(directory: bool, read_only: bool) -> u32 {
     let access = if read_only { 0o440 } else { 0o660 };
-    if folder { access | 0o2110 } else { access }
+    if directory { access | 0o2110 } else { access }
 }
 
 fn fits(path: &Path, id: u32, read_only: bool) -> io::Result<bool> {
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_volume_is_given_to_the_group_once_or_always() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         // A group of the test's user, because only root may assign files to other groups.
         let id = i64::from(std::fs::metadata(root.path()).expect("it is there").gid());
         let volume = root.path().join("v");

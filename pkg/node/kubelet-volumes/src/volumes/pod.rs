@@ -100,7 +100,7 @@ enum Trouble {
 pub enum Part {
     /// Only volumes that other pods may use too.
     Shared,
-    /// All volumes, with the pod's folder.
+    /// All volumes, with the pod's directory.
     All,
 }
 
@@ -180,7 +180,7 @@ impl PodVolumes {
         let mut made = self.made.clone();
         // After a restart of the kubelet, a running pod keeps its existing volumes, even if they cannot be updated now.
         for volume in pod.pod_spec().volumes.iter().flatten().filter(|volume| !self.made.contains_key(&volume.name)) {
-            if let Some(path) = plugins.folders.own_volume(pod.uid(), volume).filter(|path| is_whole(volume, path)) {
+            if let Some(path) = plugins.directories.own_volume(pod.uid(), volume).filter(|path| is_whole(volume, path)) {
                 let read_only = volume.empty_dir.is_none();
                 made.insert(volume.name.clone(), Made { path, read_only, renew_at: None });
             }
@@ -190,19 +190,19 @@ impl PodVolumes {
         let environment = environment.to_vec();
         let images = self.images.lock().clone();
         let labelled = self.labelled.clone();
-        let folders = plugins.folders.clone();
+        let directories = plugins.directories.clone();
         let mounts = move || {
             let mounts = container::mounts(&container::Ingredients {
                 made: &made,
                 images: &images,
                 labelled: &labelled,
-                sub_paths: &folders.sub_paths(pod.uid()),
+                sub_paths: &directories.sub_paths(pod.uid()),
                 pod: &pod,
                 container: &container,
                 environment: &environment,
                 recursive,
             })?;
-            share(&mounts, folders.all_pods()).map_err(io_error("sharing mounts with the container"))?;
+            share(&mounts, directories.all_pods()).map_err(io_error("sharing mounts with the container"))?;
             Ok::<_, VolumeError>(mounts)
         };
         self.threads.run(mounts).await
@@ -235,24 +235,24 @@ impl PodVolumes {
     /// Releases the volumes, including those from before a restart of the kubelet. Can be repeated after a failure, or
     /// if there is nothing left.
     pub async fn tear_down(&mut self, plugins: &Plugins, uid: &str, part: Part) -> Result<(), VolumeError> {
-        let folder = plugins.folders.pod(uid);
-        if !is_safe_name(uid) || !folder.exists() {
+        let directory = plugins.directories.pod(uid);
+        if !is_safe_name(uid) || !directory.exists() {
             return Ok(());
         }
         let _idle = self.threads.idle().await;
-        unmount_below(&plugins.folders.sub_paths(uid)).map_err(io_error("unmounting parts of volumes"))?;
+        unmount_below(&plugins.directories.sub_paths(uid)).map_err(io_error("unmounting parts of volumes"))?;
         for (plugin, remains) in on_disk(plugins, uid) {
             if part == Part::All || plugin.backing().is_shared() {
                 plugin.tear_down(&remains).await?;
             }
             if plugin.backing().is_shared() {
-                remove(remains.folder).await?;
+                remove(remains.directory).await?;
             }
         }
         plugins.give_back(uid);
         self.made.clear();
         self.images.get_mut().clear();
-        if part == Part::All { remove(folder).await } else { Ok(()) }
+        if part == Part::All { remove(directory).await } else { Ok(()) }
     }
 }
 
@@ -264,7 +264,7 @@ fn share(mounts: &[v1::Mount], pods: &Path) -> std::io::Result<()> {
     if paths.any(|path| is_ours(path, pods)) { mount_table::share(pods) } else { Ok(()) }
 }
 
-/// Whether a path on the node overlaps the kubelet's folder.
+/// Whether a path on the node overlaps the kubelet's directory.
 fn is_ours(path: &Path, pods: &Path) -> bool {
     // The charts of drivers use the default path, which is a link here.
     let Ok(path) = path.canonicalize() else { return false };
@@ -280,24 +280,24 @@ fn is_whole(volume: &Volume, path: &Path) -> bool {
     }
 }
 
-/// Unmounts everything in the folder and removes it. Fails if something cannot be unmounted.
-async fn remove(folder: PathBuf) -> Result<(), VolumeError> {
-    let what = format!("removing {}", folder.display());
-    let work = tokio::task::spawn_blocking(move || unmount_below(&folder).and_then(|()| remove_tree(&folder)));
+/// Unmounts everything in the directory and removes it. Fails if something cannot be unmounted.
+async fn remove(directory: PathBuf) -> Result<(), VolumeError> {
+    let what = format!("removing {}", directory.display());
+    let work = tokio::task::spawn_blocking(move || unmount_below(&directory).and_then(|()| remove_tree(&directory)));
     work.await.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(io_error(what))
 }
 
-/// The pod's volumes that have folders on disk, with their plugins.
+/// The pod's volumes that have directories on disk, with their plugins.
 fn on_disk<'a>(plugins: &'a Plugins, uid: &'a str) -> Vec<(&'a dyn VolumePlugin, Remains<'a>)> {
-    let entries = |folder: &Path| {
-        let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let entries = |directory: &Path| {
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
         entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
     };
     let mut found = Vec::new();
-    for (all, is_device) in [(plugins.folders.volumes(uid), false), (plugins.folders.devices(uid), true)] {
-        for (name, folder) in entries(&all) {
+    for (all, is_device) in [(plugins.directories.volumes(uid), false), (plugins.directories.devices(uid), true)] {
+        for (name, directory) in entries(&all) {
             if let Some(plugin) = name.strip_prefix("kubernetes.io~").and_then(|name| plugins.named(name)) {
-                let remains = entries(&folder).map(|(name, folder)| Remains { uid, name, folder, is_device });
+                let remains = entries(&directory).map(|(name, directory)| Remains { uid, name, directory, is_device });
                 found.extend(remains.map(|remains| (plugin, remains)));
             }
         }
@@ -344,12 +344,12 @@ async fn make(
     if !spec.mount_options().is_empty() && !plugin.backing().takes_mount_options() {
         return refused(Step::MountOptions, "Mount options are not supported for this volume type");
     }
-    let folders = &context.plugins.folders;
+    let directories = &context.plugins.directories;
     let uid = context.pod.uid();
-    let folder = if !spec.is_device() {
-        folders.volume(uid, plugin.name(), spec.name())
+    let directory = if !spec.is_device() {
+        directories.volume(uid, plugin.name(), spec.name())
     } else if plugin.backing().has_devices() {
-        folders.device(uid, plugin.name(), spec.name())
+        directories.device(uid, plugin.name(), spec.name())
     } else {
         return refused(Step::FindMapper, "no volume plugin matched");
     };
@@ -360,7 +360,7 @@ async fn make(
     }
     let is_first = made.is_none();
     let begun = std::time::Instant::now();
-    let made = plugin.set_up(&Request { context, spec, folder, made, threads }).await;
+    let made = plugin.set_up(&Request { context, spec, directory, made, threads }).await;
     if is_first {
         super::metrics::mount(plugin.name(), made.is_ok(), begun.elapsed());
     }

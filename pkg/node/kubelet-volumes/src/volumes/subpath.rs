@@ -11,7 +11,7 @@ use super::atomic_writer::MOUNT_POINT;
 use super::mount_table::is_mounted;
 use super::{VolumeError, io_error};
 
-/// Bind-mounts `<source>/<path>` at `target`, creating a missing folder, and returns the path to mount from.
+/// Bind-mounts `<source>/<path>` at `target`, creating a missing directory, and returns the path to mount from.
 pub fn bind(source: &Path, path: &str, target: &Path) -> Result<PathBuf, VolumeError> {
     let plain = Path::new(path).components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
     if !plain {
@@ -61,7 +61,7 @@ fn open(at: impl std::os::fd::AsFd, path: &Path, flags: OFlags, resolve: Resolve
 const INSIDE: ResolveFlags = ResolveFlags::BENEATH.union(ResolveFlags::NO_MAGICLINKS);
 
 fn open_or_make(root: &OwnedFd, path: &str) -> io::Result<OwnedFd> {
-    // New folders get the volume's mode, so that whoever may write to the volume may write to them.
+    // New directories get the volume's mode, so that whoever may write to the volume may write to them.
     open_or_make_with(root, path, Mode::from_raw_mode(rustix::fs::fstat(root)?.st_mode))
 }
 
@@ -77,7 +77,7 @@ fn open_or_make_with(root: &OwnedFd, path: &str, mode: Mode) -> io::Result<Owned
         let name = Path::new(name);
         at = match open(&at, name, OFlags::PATH, INSIDE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                make_folder(&at, name, mode)?;
+                make_directory(&at, name, mode)?;
                 open(&at, name, OFlags::PATH, INSIDE)?
             }
             outcome => outcome?,
@@ -86,7 +86,7 @@ fn open_or_make_with(root: &OwnedFd, path: &str, mode: Mode) -> io::Result<Owned
     Ok(at)
 }
 
-fn make_folder(parent: &OwnedFd, name: &Path, mode: Mode) -> io::Result<()> {
+fn make_directory(parent: &OwnedFd, name: &Path, mode: Mode) -> io::Result<()> {
     match rustix::fs::mkdirat(parent, name, mode) {
         Err(rustix::io::Errno::EXIST) => return Ok(()),
         outcome => outcome?,
@@ -96,7 +96,7 @@ fn make_folder(parent: &OwnedFd, name: &Path, mode: Mode) -> io::Result<()> {
     Ok(rustix::fs::fchmod(made, mode)?)
 }
 
-/// Creates a folder or an empty file at `path` in a volume, for another volume to be mounted on.
+/// Creates a directory or an empty file at `path` in a volume, for another volume to be mounted on.
 pub fn make_mount_point(volume: &Path, path: &Path, is_file: bool) -> io::Result<()> {
     let root = open(CWD, volume, OFlags::PATH | OFlags::DIRECTORY, ResolveFlags::empty())?;
     let mode = Mode::from_raw_mode(rustix::fs::fstat(&root)?.st_mode & 0o2755);
@@ -116,8 +116,8 @@ fn make_target(part: &OwnedFd, target: &Path) -> io::Result<()> {
         std::fs::create_dir_all(parent)?;
     }
     let stat = rustix::fs::statat(part, "", AtFlags::EMPTY_PATH)?;
-    let folder = rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::Directory;
-    if folder {
+    let directory = rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::Directory;
+    if directory {
         std::fs::create_dir_all(target)
     } else if target.exists() {
         Ok(())
@@ -132,22 +132,22 @@ mod tests {
 
     #[test]
     fn symlinks_do_not_lead_out() {
-        let folder = std::env::temp_dir().join(format!("coracle-subpath-{}", rand::random::<u64>()));
-        std::fs::create_dir_all(folder.join("real")).expect("a folder");
-        std::os::unix::fs::symlink("/etc", folder.join("out")).expect("a link");
-        std::os::unix::fs::symlink("real", folder.join("in")).expect("a link");
-        let root = open(CWD, &folder, OFlags::PATH, ResolveFlags::empty()).expect("the root");
+        let directory = std::env::temp_dir().join(format!("coracle-subpath-{}", rand::random::<u64>()));
+        std::fs::create_dir_all(directory.join("real")).expect("a directory");
+        std::os::unix::fs::symlink("/etc", directory.join("out")).expect("a link");
+        std::os::unix::fs::symlink("real", directory.join("in")).expect("a link");
+        let root = open(CWD, &directory, OFlags::PATH, ResolveFlags::empty()).expect("the root");
         assert!(open_or_make(&root, "out/passwd").is_err());
         assert!(open_or_make(&root, "out/new").is_err());
         assert!(open_or_make(&root, "in").is_ok());
-        assert!(open_or_make(&root, "made/below").is_ok() && folder.join("made/below").is_dir());
-        std::fs::remove_dir_all(folder).expect("removed");
+        assert!(open_or_make(&root, "made/below").is_ok() && directory.join("made/below").is_dir());
+        std::fs::remove_dir_all(directory).expect("removed");
     }
 
     #[test]
-    fn new_folders_get_the_mode_of_their_volume() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let root = open(CWD, folder.path(), OFlags::RDONLY, ResolveFlags::empty()).expect("the root");
+    fn new_directories_get_the_mode_of_their_volume() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let root = open(CWD, directory.path(), OFlags::RDONLY, ResolveFlags::empty()).expect("the root");
         rustix::fs::fchmod(&root, Mode::from_raw_mode(0o2777)).expect("changed");
         for path in ["a/b", "a"] {
             let made = open_or_make(&root, path).expect("made");
@@ -157,13 +157,13 @@ mod tests {
 
     #[test]
     fn absolute_links_work_if_they_stay_inside() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let at = |path: &str| folder.path().join(path);
+        let directory = tempfile::tempdir().expect("a directory");
+        let at = |path: &str| directory.path().join(path);
         std::fs::create_dir(at("run")).and_then(|()| std::fs::write(at("run/file"), "")).expect("written");
         std::os::unix::fs::symlink(at("run"), at("in")).expect("a link");
         std::os::unix::fs::symlink("/etc", at("out")).expect("a link");
-        assert_eq!(without_links(folder.path(), "in/new/below"), "./run/new/below");
-        assert!(open_file_inside(folder.path(), "in/file").is_ok());
-        assert!(open_file_inside(folder.path(), "out/passwd").is_err());
+        assert_eq!(without_links(directory.path(), "in/new/below"), "./run/new/below");
+        assert!(open_file_inside(directory.path(), "in/file").is_ok());
+        assert!(open_file_inside(directory.path(), "out/passwd").is_err());
     }
 }

@@ -29,7 +29,7 @@ impl Answer {
 
 #[async_trait]
 pub trait Tools: Send + Sync + 'static {
-    /// The root folder that contains `/dev` and `/sys`.
+    /// The root directory that contains `/dev` and `/sys`.
     fn root(&self) -> &Path;
 
     /// Runs a tool and waits for its end. Dropping the future kills it.
@@ -97,7 +97,7 @@ pub mod recorded {
     impl Recorded {
         /// Responses by the beginning of the command line: exit code and output.
         pub fn new(answers: &[(&'static str, i32, &'static str)]) -> Self {
-            let root = tempfile::tempdir().expect("a folder");
+            let root = tempfile::tempdir().expect("a directory");
             Self { root, answers: answers.to_vec(), effects: Vec::new(), calls: Mutex::default() }
         }
 
@@ -111,14 +111,14 @@ pub mod recorded {
             std::mem::take(&mut *self.calls.lock())
         }
 
-        /// Writes a file below the root, creating its folders.
+        /// Writes a file below the root, creating its directories.
         pub fn put(&self, path: &str, content: &str) {
             put(self.root.path(), path, content);
         }
 
         pub fn link(&self, path: &str, target: &str) {
             let path = self.root.path().join(path);
-            std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+            std::fs::create_dir_all(path.parent().expect("a directory")).expect("a directory");
             std::os::unix::fs::symlink(target, path).expect("a link");
         }
 
@@ -133,7 +133,7 @@ pub mod recorded {
 
     pub fn put(root: &Path, path: &str, content: &str) {
         let path = root.join(path);
-        std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+        std::fs::create_dir_all(path.parent().expect("a directory")).expect("a directory");
         std::fs::write(path, content).expect("written");
     }
 

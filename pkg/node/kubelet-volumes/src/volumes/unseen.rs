@@ -24,7 +24,7 @@ impl Unseen {
 
     /// A path to the files while the mount is detached.
     pub fn path(&self) -> PathBuf {
-        // With the dot, the path refers to the folder itself instead of the link.
+        // With the dot, the path refers to the directory itself instead of the link.
         PathBuf::from(format!("/proc/self/fd/{}/.", self.0.as_raw_fd()))
     }
 
@@ -36,11 +36,11 @@ impl Unseen {
 /// Bind-mounts `from` at `at` for a pod, after applying the pod's fsGroup.
 pub fn bind_for_pod(from: &Path, at: &Path, group: Option<Group>) -> Result<(), VolumeError> {
     std::fs::create_dir_all(at).map_err(io_error("making the mount point"))?;
-    let folder = Unseen::bind(from).map_err(io_error("binding the volume"))?;
+    let directory = Unseen::bind(from).map_err(io_error("binding the volume"))?;
     if let Some(group) = group {
-        ownership::apply(&folder.path(), group).map_err(io_error("giving it to the fsGroup"))?;
+        ownership::apply(&directory.path(), group).map_err(io_error("giving it to the fsGroup"))?;
     }
-    folder.show(at).map_err(io_error("mounting the volume"))
+    directory.show(at).map_err(io_error("mounting the volume"))
 }
 
 #[cfg(test)]
@@ -56,10 +56,10 @@ mod tests {
             eprintln!("SKIPPED: this test needs root");
             return;
         }
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let from = root.path().join("from");
         let at = root.path().join("pods/at");
-        std::fs::create_dir(&from).expect("a folder");
+        std::fs::create_dir(&from).expect("a directory");
         std::fs::write(from.join("file"), "x").expect("written");
         let group = |id| Some(Group { id, only_on_mismatch: false, read_only: false });
         for _ in 0..2 {

@@ -90,13 +90,13 @@ mod tests {
     use serde_json::json;
 
     use super::super::spec::Persistent;
-    use super::super::{Folders, host_path::HostPath};
+    use super::super::{Directories, host_path::HostPath};
     use super::*;
 
     #[tokio::test]
     async fn volumes_of_claims_are_measured_while_a_pod_has_them() {
-        let root = tempfile::tempdir().expect("a folder");
-        let plugins = Plugins::new(Folders::new(root.path()));
+        let root = tempfile::tempdir().expect("a directory");
+        let plugins = Plugins::new(Directories::new(root.path()));
         let volume =
             serde_json::from_value(json!({"name": "data", "persistentVolumeClaim": {"claimName": "c"}})).expect("one");
         let claim = json!({"metadata": {"name": "c", "namespace": "n"}});

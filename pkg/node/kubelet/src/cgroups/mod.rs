@@ -18,7 +18,7 @@ use kubelet_base::resources;
 use slices::Slices;
 
 const ROOT: &str = "/sys/fs/cgroup";
-/// The version 1 controllers that have pod groups; runc creates the folders of the others itself.
+/// The version 1 controllers that have pod groups; runc creates the directories of the others itself.
 const V1_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 const V2_CONTROLLERS: [&str; 4] = ["cpuset", "cpu", "memory", "pids"];
 
@@ -90,8 +90,8 @@ impl Cgroups {
         self.pod_group(pod.qos_class(), pod.uid())
     }
 
-    /// The folders of the pod's group.
-    pub fn pod_folders(&self, pod: &Pod) -> Vec<PathBuf> {
+    /// The directories of the pod's group.
+    pub fn pod_directories(&self, pod: &Pod) -> Vec<PathBuf> {
         let group = self.pod_parent(pod);
         if self.systemd.is_none() {
             return self.paths(&group);
@@ -228,7 +228,7 @@ impl Cgroups {
         }
     }
 
-    /// The folders of a group: one per controller with version 1, a single one with version 2.
+    /// The directories of a group: one per controller with version 1, a single one with version 2.
     fn paths(&self, group: &str) -> Vec<PathBuf> {
         let below = group.trim_start_matches('/');
         match self.version {
@@ -304,7 +304,7 @@ fn pod_limits(pod: &Pod) -> Limits {
     }
 }
 
-/// Only empty groups can be removed, so the deepest folders go first.
+/// Only empty groups can be removed, so the deepest directories go first.
 fn remove_tree(path: &Path) {
     let children = fs::read_dir(path).into_iter().flatten().flatten();
     for child in children.filter(|c| c.file_type().is_ok_and(|t| t.is_dir())) {
@@ -329,17 +329,17 @@ mod tests {
         assert_eq!(Cgroups::detect(false).pod_parent(&pod), "/kubepods/besteffort/poda-b");
         let systemd = Cgroups::detect(true);
         assert_eq!(systemd.pod_parent(&pod), "kubepods-besteffort-poda_b.slice");
-        let folder = "kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-poda_b.slice";
+        let directory = "kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-poda_b.slice";
         assert_eq!(
-            Cgroups { version: Version::V2, ..systemd.clone() }.pod_folders(&pod),
-            [Path::new(ROOT).join(folder)]
+            Cgroups { version: Version::V2, ..systemd.clone() }.pod_directories(&pod),
+            [Path::new(ROOT).join(directory)]
         );
         assert_eq!(systemd.class_group(QosClass::Guaranteed), "kubepods.slice");
     }
 
     #[test]
     fn a_pod_leaves_no_group_in_any_hierarchy() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let groups = ["cpu", "freezer", "systemd"].map(|name| root.path().join(name).join("kubepods/burstable/podu"));
         groups.iter().for_each(|group| fs::create_dir_all(group.join("container")).expect("folders"));
         Cgroups { root: root.path().to_owned(), version: Version::V1, ..Cgroups::detect(false) }.remove_orphan("u");

@@ -1,10 +1,10 @@
-//! Chooses processors that are close to each other.
+//! Chooses CPUs that are close to each other.
 
 use std::collections::BTreeSet;
 
 use kubelet_base::cpu_set::CpuSet;
 
-/// The processors of each socket, and the threads of each core.
+/// The CPUs of each socket, and the threads of each core.
 pub struct Topology {
     sockets: BTreeSet<CpuSet>,
     cores: BTreeSet<CpuSet>,

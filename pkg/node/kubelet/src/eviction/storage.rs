@@ -13,7 +13,7 @@ use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::PodFailure;
 use kubelet_base::resources;
-use kubelet_volumes::volumes::Folders;
+use kubelet_volumes::volumes::Directories;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::kubelet::Kubelet;
@@ -49,10 +49,10 @@ async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
     let one_disk = has_one_disk(&kubelet).await;
     for pod in pods {
         let Some(limits) = Limits::of(&pod) else { continue };
-        let folders = kubelet.folders().clone();
+        let directories = kubelet.directories().clone();
         let measured = pod.clone();
         let layers = layers.remove(pod.uid()).unwrap_or_default();
-        let measure = move || limits.exceeded(&Usage::measure(&folders, &measured, &limits, layers), one_disk);
+        let measure = move || limits.exceeded(&Usage::measure(&directories, &measured, &limits, layers), one_disk);
         if let Ok(Some(message)) = tokio::task::spawn_blocking(measure).await {
             super::evict(&kubelet, &pod, PodFailure::new(super::EVICTED, message), GRACE);
         }
@@ -76,9 +76,9 @@ async fn layers(kubelet: &Arc<Kubelet>) -> HashMap<String, BTreeMap<String, u64>
 
 /// Whether the writable layers are on the same disk as logs and volumes.
 async fn has_one_disk(kubelet: &Arc<Kubelet>) -> bool {
-    let folder = crate::gc::image_folder(kubelet).await.unwrap_or_default();
+    let directory = crate::gc::image_directory(kubelet).await.unwrap_or_default();
     let device = |path: &Path| std::fs::metadata(path).map(|m| m.dev()).ok();
-    let images = folder.and_then(|folder| device(&folder));
+    let images = directory.and_then(|directory| device(&directory));
     images.is_none() || images == device(&kubelet.config.root_dir)
 }
 
@@ -145,7 +145,7 @@ struct Usage {
 
 impl Usage {
     /// Items without a limit of their own are measured only if they count towards the pod's total.
-    fn measure(folders: &Folders, pod: &Pod, limits: &Limits, layers: BTreeMap<String, u64>) -> Self {
+    fn measure(directories: &Directories, pod: &Pod, limits: &Limits, layers: BTreeMap<String, u64>) -> Self {
         let whole = limits.pod.is_some();
         let counts = |v: &&Volume| {
             let of_the_api = v.config_map.is_some() || v.downward_api.is_some();
@@ -153,7 +153,7 @@ impl Usage {
         };
         let volumes = pod.pod_spec().volumes.iter().flatten().filter(counts);
         let volumes =
-            volumes.filter_map(|v| Some((v.name.clone(), disk_usage(folders.own_volume(pod.uid(), v)?)))).collect();
+            volumes.filter_map(|v| Some((v.name.clone(), disk_usage(directories.own_volume(pod.uid(), v)?)))).collect();
         let logs = log_directory(pod);
         let containers = pod.all_containers().filter(|_| whole);
         let logs = containers.map(|c| (c.name.clone(), disk_usage(logs.join(&c.name)))).collect();
@@ -170,9 +170,9 @@ fn disk_usage(path: PathBuf) -> u64 {
     let Ok(root) = std::fs::symlink_metadata(&path) else { return 0 };
     let mut total = 0;
     let mut seen = HashSet::new();
-    let mut folders = vec![path];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    let mut directories = vec![path];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
             // The entry may have been deleted meanwhile.
             let Ok(metadata) = entry.metadata() else { continue };
             if metadata.dev() != root.dev()
@@ -182,7 +182,7 @@ fn disk_usage(path: PathBuf) -> u64 {
             }
             total += metadata.blocks() * 512;
             if metadata.is_dir() {
-                folders.push(entry.path());
+                directories.push(entry.path());
             }
         }
     }
@@ -239,16 +239,16 @@ mod tests {
 
     #[test]
     fn files_count_once_and_links_lead_nowhere() {
-        let root = tempfile::tempdir().expect("a folder");
-        let folders = Folders::new(root.path());
+        let root = tempfile::tempdir().expect("a directory");
+        let directories = Directories::new(root.path());
         let pod = pod();
         let small = root.path().join("pods/u/volumes/kubernetes.io~empty-dir/small");
-        std::fs::create_dir_all(small.join("below")).expect("a folder");
+        std::fs::create_dir_all(small.join("below")).expect("a directory");
         std::fs::write(small.join("below/file"), vec![1; 2 << 20]).expect("written");
         std::fs::hard_link(small.join("below/file"), small.join("again")).expect("linked");
         std::os::unix::fs::symlink("/usr", small.join("usr")).expect("linked");
         let limits = Limits::of(&pod).expect("limits");
-        let used = Usage::measure(&folders, &pod, &limits, BTreeMap::new());
+        let used = Usage::measure(&directories, &pod, &limits, BTreeMap::new());
         assert!((2 << 20..3 << 20).contains(&used.total()), "{used:?}");
     }
 }

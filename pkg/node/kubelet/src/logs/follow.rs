@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::{DirectoryWatcher, WatchFlags};
 use jiff::Timestamp;
 use tokio::sync::{mpsc, watch};
 
@@ -219,10 +219,10 @@ fn tail_offset(file: &mut fs::File, end: u64, lines: usize) -> io::Result<u64> {
     Ok(0)
 }
 
-/// Watches a file and its folder for changes.
-fn watcher(path: &Path) -> io::Result<FolderWatcher> {
+/// Watches a file and its directory for changes.
+fn watcher(path: &Path) -> io::Result<DirectoryWatcher> {
     let events = WatchFlags::MODIFY | WatchFlags::CREATE | WatchFlags::MOVED_FROM | WatchFlags::MOVED_TO;
-    FolderWatcher::new(path.parent().unwrap_or(Path::new("/")), events)
+    DirectoryWatcher::new(path.parent().unwrap_or(Path::new("/")), events)
 }
 
 #[cfg(test)]
@@ -247,10 +247,10 @@ mod tests {
 
     #[tokio::test]
     async fn tail_since_limit_and_timestamps() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("0.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("0.log");
         fs::write(&path, log(5)).expect("written");
-        fs::write(folder.path().join("0.log.20250101-000000"), "2025-01-01T00:00:00Z stderr F old\n").expect("written");
+        fs::write(directory.path().join("0.log.20250101-000000"), "2025-01-01T00:00:00Z stderr F old\n").expect("written");
         let base = Options::default();
         assert_eq!(read(&path, base.clone()).await, "old\nline0\nline1\nline2\nline3\nline4\n");
         assert_eq!(read(&path, Options { tail_lines: Some(2), ..base.clone() }).await, "line3\nline4\n");
@@ -268,8 +268,8 @@ mod tests {
     #[tokio::test]
     async fn the_end_is_where_it_was_when_it_was_asked_for() {
         use std::io::Write as _;
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("0.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("0.log");
         fs::write(&path, log(3)).expect("written");
         let mut grows = fs::OpenOptions::new().append(true).open(&path).expect("opened");
         for (tail_lines, want) in
@@ -298,8 +298,8 @@ mod tests {
     #[tokio::test]
     async fn following_sees_new_lines_and_rotation() {
         use std::io::Write as _;
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("0.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("0.log");
         fs::write(&path, log(1)).expect("written");
         let (sender, mut receiver) = mpsc::channel(QUEUE);
         let (ended, watch) = watch::channel(false);
@@ -313,7 +313,7 @@ mod tests {
         let mut file = fs::OpenOptions::new().append(true).open(&path).expect("opened");
         file.write_all(b"2026-01-01T00:01:00Z stdout F more\n").expect("written");
         assert_eq!(next().await.as_deref(), Some("more\n"));
-        fs::rename(&path, folder.path().join("0.log.20260101-000000")).expect("moved");
+        fs::rename(&path, directory.path().join("0.log.20260101-000000")).expect("moved");
         fs::write(&path, b"2026-01-01T00:02:00Z stdout P ne").expect("written");
         let mut file = fs::OpenOptions::new().append(true).open(&path).expect("opened");
         file.write_all(b"w\n").expect("written");

@@ -55,14 +55,14 @@ pub async fn run(runtime: Arc<dyn RuntimeService>, limits: LogLimits, pods: impl
     }
 }
 
-/// Returns the size of the largest log. Looks at the folders of existing pods, and asks the runtime only if a log is
+/// Returns the size of the largest log. Looks at the directories of existing pods, and asks the runtime only if a log is
 /// due.
 async fn rotate_all(runtime: &dyn RuntimeService, limits: LogLimits, pods: &[Arc<Pod>]) -> Result<u64, RotateError> {
     let mut largest = 0;
     let mut due: Vec<PathBuf> = Vec::new();
     for pod in pods {
-        let folder = super::log_directory(pod);
-        for container in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let directory = super::log_directory(pod);
+        for container in fs::read_dir(directory).into_iter().flatten().flatten() {
             let Some(attempt) = super::last_attempt(&container.path()) else { continue };
             let path = container.path().join(format!("{attempt}.log"));
             let size = fs::metadata(&path).map(|m| m.len()).unwrap_or(0);
@@ -143,10 +143,10 @@ mod tests {
 
     #[test]
     fn old_parts_are_packed_and_removed() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let log = folder.path().join("0.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let log = directory.path().join("0.log");
         for at in 0..6 {
-            fs::write(folder.path().join(format!("0.log.2026010{at}-000000")), "x").expect("written");
+            fs::write(directory.path().join(format!("0.log.2026010{at}-000000")), "x").expect("written");
         }
         fs::write(&log, "").expect("written");
         prune(&log, 5).expect("pruned");

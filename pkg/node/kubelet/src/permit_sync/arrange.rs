@@ -104,9 +104,9 @@ impl Permits {
             record: record.id.clone(),
             means,
             has_own_network: !pod.host_network(),
-            groups: kubelet.cgroups.pod_folders(pod),
-            volumes: kubelet.folders().volumes(pod.uid()),
-            devices: kubelet.folders().devices(pod.uid()),
+            groups: kubelet.cgroups.pod_directories(pod),
+            volumes: kubelet.directories().volumes(pod.uid()),
+            devices: kubelet.directories().devices(pod.uid()),
         };
         match self.guard.ask(Request::Cover(pod.uid().to_owned(), order)).await? {
             Answer::Refused(refusal) => Ok(Err(refusal)),
@@ -131,7 +131,7 @@ fn tell(kubelet: &Kubelet, pod: &Pod, record: &Record, entry: Option<&Entry>) {
                 Means::Watchdog => ", and the watchdog resets the machine if that fails",
             };
             let text = format!(
-                "The pod has a permit: its node stops it after {} s without a majority of the servers{backstop}. It moves \
+                "The pod has a permit: its node stops it after {} s without a quorum of the servers{backstop}. It moves \
                  {} s after its node is found lost",
                 record.seconds,
                 protocol::wait(record.duration()).as_secs(),

@@ -53,11 +53,11 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     );
 }
 
-/// Gives the guard the current servers and authorities.
+/// Gives the guard the current servers and CAs.
 async fn inform_guard(kubelet: &Kubelet, permits: &Permits, informers: &Informers) {
     permits.is_needed.cancelled().await;
     let access = &permits.settings.access;
-    let servers = Servers::new(&access.server, Some(permits.folder().servers()));
+    let servers = Servers::new(&access.server, Some(permits.directory().servers()));
     let authorities = async {
         let mut changes = access.authorities.changes();
         loop {

@@ -7,7 +7,7 @@ use kubelet_base::expansion::expand;
 use kubelet_base::fields::{self, NodeResources};
 use kubelet_base::objects::{ObjectError, Objects};
 use kubelet_base::pod::PodExt as _;
-use kubelet_volumes::volumes::Folders;
+use kubelet_volumes::volumes::Directories;
 
 use super::env_file::{self, EnvFileError};
 
@@ -34,7 +34,7 @@ pub struct Facts<'a> {
     pub pod_ips: &'a [String],
     pub host_ips: &'a [String],
     pub node: &'a NodeResources,
-    pub folders: &'a Folders,
+    pub directories: &'a Directories,
     /// The variables of the Services that the pod can see.
     pub services: BTreeMap<String, String>,
 }
@@ -150,9 +150,9 @@ fn from_file(reference: &FileKeySelector, facts: &Facts<'_>) -> Result<Option<St
     let FileKeySelector { volume_name, path, key, optional } = reference;
     let mut volumes = facts.pod.pod_spec().volumes.iter().flatten();
     let volume = volumes.find(|volume| volume.name == *volume_name && volume.empty_dir.is_some());
-    let folder = volume.and_then(|volume| facts.folders.own_volume(facts.pod.uid(), volume));
-    let folder = folder.ok_or_else(|| EnvError::NoVolume(volume_name.clone()))?;
-    match env_file::read(&folder, path, key).map_err(|source| EnvError::File { path: path.clone(), source })? {
+    let directory = volume.and_then(|volume| facts.directories.own_volume(facts.pod.uid(), volume));
+    let directory = directory.ok_or_else(|| EnvError::NoVolume(volume_name.clone()))?;
+    match env_file::read(&directory, path, key).map_err(|source| EnvError::File { path: path.clone(), source })? {
         None if *optional != Some(true) => Err(EnvError::MissingInFile { key: key.clone(), path: path.clone() }),
         value => Ok(value),
     }

@@ -104,10 +104,10 @@ mod tests {
 
     #[test]
     fn only_plain_files_inside_the_volume_are_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let volume = folder.path().join("volume");
+        let directory = tempfile::tempdir().unwrap();
+        let volume = directory.path().join("volume");
         std::fs::create_dir(&volume).unwrap();
-        std::fs::write(folder.path().join("outside"), "K='secret'").unwrap();
+        std::fs::write(directory.path().join("outside"), "K='secret'").unwrap();
         std::fs::write(volume.join("windows"), "\u{feff}K='v'\r\n").unwrap();
         std::os::unix::fs::symlink("../outside", volume.join("link")).unwrap();
         let fifo = rustix::fs::FileType::Fifo;

@@ -1,4 +1,4 @@
-//! Builds the configuration of a pod's sandbox: hostname, DNS, log folder, ports and kernel namespaces.
+//! Builds the configuration of a pod's sandbox: hostname, DNS, log directory, ports and kernel namespaces.
 
 use std::collections::BTreeMap;
 

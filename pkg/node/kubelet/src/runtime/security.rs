@@ -23,7 +23,7 @@ const MASKED: [&str; 12] = [
     "/sys/firmware",
     "/sys/devices/virtual/powercap",
 ];
-/// Thermal data of the processors is masked too; its path depends on the machine.
+/// Thermal data of the CPUs is masked too; its path depends on the machine.
 static MASKED_HERE: LazyLock<Vec<String>> = LazyLock::new(|| masked(Path::new("/sys/devices/system/cpu")));
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
@@ -194,7 +194,7 @@ pub fn default_seccomp(pod: &Pod, container: &Container, context: &mut v1::Linux
     }
 }
 
-/// The folder of localhost profiles.
+/// The directory of localhost profiles.
 const SECCOMP_ROOT: &str = "/var/lib/kubelet/seccomp";
 
 fn seccomp_profile(profile: Option<&SeccompProfile>, privileged: bool) -> v1::SecurityProfile {
@@ -267,9 +267,9 @@ mod tests {
 
     #[test]
     fn what_tells_of_other_tenants_is_hidden() {
-        let processors = tempfile::tempdir().expect("a folder");
-        std::fs::create_dir_all(processors.path().join("cpu1/thermal_throttle")).expect("a folder");
-        std::fs::create_dir_all(processors.path().join("cpufreq")).expect("a folder");
+        let processors = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir_all(processors.path().join("cpu1/thermal_throttle")).expect("a directory");
+        std::fs::create_dir_all(processors.path().join("cpufreq")).expect("a directory");
         let masked = masked(processors.path());
         assert!(masked.contains(&"/proc/interrupts".to_owned()));
         assert!(

@@ -162,14 +162,14 @@ fn interfaces(text: &str) -> Vec<(String, Vec<u64>)> {
 }
 
 impl Counters {
-    /// Reads the group below `root`. Version 2 has one folder for all controllers, version 1 one for each.
+    /// Reads the group below `root`. Version 2 has one directory for all controllers, version 1 one for each.
     fn read(root: &Path, group: &str) -> Self {
         if group.is_empty() {
             return Self::default();
         }
         let below = group.trim_start_matches('/');
         let text = |controller: &str, file: &str| {
-            let read = |folder: &Path| std::fs::read_to_string(folder.join(below).join(file));
+            let read = |directory: &Path| std::fs::read_to_string(directory.join(below).join(file));
             read(root).or_else(|_| read(&root.join(controller))).unwrap_or_default()
         };
         let memory = text("memory", "memory.stat");
@@ -242,10 +242,10 @@ mod tests {
 
     #[test]
     fn both_versions_of_control_groups_are_read() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let write = |path: &str, text: &str| {
             let path = root.path().join(path);
-            std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+            std::fs::create_dir_all(path.parent().expect("a directory")).expect("a directory");
             std::fs::write(path, text).expect("written");
         };
         write("memory/old/c/memory.stat", "cache 1\nrss 9\nswap 2\ntotal_cache 8\n");

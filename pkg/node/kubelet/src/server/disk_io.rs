@@ -15,8 +15,8 @@ type ByDevice = BTreeMap<String, [u64; 4]>;
 
 /// The counts of the group below `root`, by the path of the device.
 pub fn read(root: &Path, group: &str) -> ByDevice {
-    let text = |folder: &Path, file: &str| {
-        std::fs::read_to_string(folder.join(group.trim_start_matches('/')).join(file)).unwrap_or_default()
+    let text = |directory: &Path, file: &str| {
+        std::fs::read_to_string(directory.join(group.trim_start_matches('/')).join(file)).unwrap_or_default()
     };
     if group.is_empty() {
         return ByDevice::new();

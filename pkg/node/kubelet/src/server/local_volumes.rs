@@ -1,10 +1,10 @@
-//! Manages folders that serve as volumes: `PUT` creates one, `DELETE` removes it with its contents. The provisioner of
-//! local volumes calls this through the API server's proxy. (local-path-provisioner runs a pod for each folder
+//! Manages directories that serve as volumes: `PUT` creates one, `DELETE` removes it with its contents. The provisioner of
+//! local volumes calls this through the API server's proxy. (local-path-provisioner runs a pod for each directory
 //! instead.)
 //!
-//! `/localVolumes/<folder>?path=<parent>`: the folder has the provisioner's name for the volume. Both requests are
-//! idempotent. A folder that is mounted anywhere on the machine is not removed. Removal renames the folder at once and
-//! then deletes it in the background, one folder at a time; interrupted removals continue at the next start.
+//! `/localVolumes/<directory>?path=<parent>`: the directory has the provisioner's name for the volume. Both requests are
+//! idempotent. A directory that is mounted anywhere on the machine is not removed. Removal renames the directory at once and
+//! then deletes it in the background, one directory at a time; interrupted removals continue at the next start.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -25,9 +25,9 @@ use super::query::Query;
 use super::responses::text;
 use crate::kubelet::Kubelet;
 
-/// A folder of the kubelet with one file for each folder that is being removed.
+/// A directory of the kubelet with one file for each directory that is being removed.
 const RECORDS: &str = "local-volumes";
-/// The prefix of folders that are being removed.
+/// The prefix of directories that are being removed.
 const REMOVED: &str = ".removed-";
 const PATH_MAX: usize = 1024;
 const DEPTH_MAX: usize = 16;
@@ -38,9 +38,9 @@ static REMOVAL: Semaphore = Semaphore::const_new(1);
 /// The reason why a request is refused.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    #[error("{0:?} is not an absolute path of a folder for volumes")]
+    #[error("{0:?} is not an absolute path of a directory for volumes")]
     Parent(String),
-    #[error("{0:?} is not the name of a volume's folder")]
+    #[error("{0:?} is not the name of a volume's directory")]
     Name(String),
     #[error("{} is still mounted on this node", .0.display())]
     Mounted(PathBuf),
@@ -54,9 +54,9 @@ impl From<rustix::io::Errno> for Refusal {
     }
 }
 
-pub async fn serve(context: &Context, method: &Method, folder: &[&str], query: &Query) -> Response {
+pub async fn serve(context: &Context, method: &Method, directory: &[&str], query: &Query) -> Response {
     let parent = query.get("path").unwrap_or_default();
-    let place = match VolumeFolder::new(parent, folder) {
+    let place = match VolumeDirectory::new(parent, directory) {
         Ok(place) => place,
         Err(refusal) => return answer(Err(refusal)),
     };
@@ -89,43 +89,43 @@ pub fn resume(kubelet: &Arc<Kubelet>) {
     }
 }
 
-/// Deletes the folder that a record names, and then the record.
+/// Deletes the directory that a record names, and then the record.
 async fn finish(record: PathBuf) {
     let Ok(turn) = REMOVAL.acquire().await else { return };
     let name = record.display().to_string();
     let outcome = tokio::task::spawn_blocking(move || clear(&record)).await;
     if let Err(error) = outcome.unwrap_or_else(|error| Err(io::Error::other(error))) {
-        tracing::warn!(record = name, %error, "cannot remove the folder of a volume; retrying at the next start");
+        tracing::warn!(record = name, %error, "cannot remove the directory of a volume; retrying at the next start");
     }
     drop(turn);
 }
 
 fn clear(record: &Path) -> io::Result<()> {
-    let folder = PathBuf::from(std::fs::read_to_string(record)?);
-    let is_ours = folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with(REMOVED));
-    // A truncated record does not name one of our folders.
+    let directory = PathBuf::from(std::fs::read_to_string(record)?);
+    let is_ours = directory.file_name().is_some_and(|name| name.to_string_lossy().starts_with(REMOVED));
+    // A truncated record does not name one of our directories.
     if is_ours {
-        remove_tree(&folder)?;
+        remove_tree(&directory)?;
     }
     std::fs::remove_file(record)
 }
 
-/// The location of a volume's folder, which may not exist yet.
+/// The location of a volume's directory, which may not exist yet.
 #[derive(Debug, PartialEq, Eq)]
-struct VolumeFolder {
+struct VolumeDirectory {
     parent: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
-/// Accepts `pvc-<UID>_<namespace>_<claim>`, and `<namespace>/<claim>` with optional subfolders.
-fn is_volume_name(folder: &[&str]) -> bool {
+/// Accepts `pvc-<UID>_<namespace>_<claim>`, and `<namespace>/<claim>` with optional subdirectories.
+fn is_volume_name(directory: &[&str]) -> bool {
     let is_claim =
         |namespace: &str, claim: &str| is_dns1123_label(namespace).is_empty() && is_dns1123_subdomain(claim).is_empty();
     let is_plain = |part: &&str| {
         let is_known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         !part.is_empty() && !part.starts_with('.') && part.chars().all(is_known)
     };
-    match folder {
+    match directory {
         [name] => {
             let parts: Vec<&str> = name.strip_prefix("pvc-").unwrap_or_default().split('_').collect();
             let is_uid = |uid: &str| uid.len() == 36 && uid.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
@@ -138,8 +138,8 @@ fn is_volume_name(folder: &[&str]) -> bool {
     }
 }
 
-impl VolumeFolder {
-    fn new(parent: &str, folder: &[&str]) -> Result<Self, Refusal> {
+impl VolumeDirectory {
+    fn new(parent: &str, directory: &[&str]) -> Result<Self, Refusal> {
         let is_absolute =
             Path::new(parent).components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
         // Whitespace and backslashes are escaped in the kernel's mount tables, which are searched for this path.
@@ -152,19 +152,19 @@ impl VolumeFolder {
         {
             return Err(Refusal::Parent(parent.to_owned()));
         }
-        if !is_volume_name(folder) {
-            return Err(Refusal::Name(folder.join("/")));
+        if !is_volume_name(directory) {
+            return Err(Refusal::Name(directory.join("/")));
         }
-        Ok(Self { parent: parent.into(), folder: folder.iter().collect() })
+        Ok(Self { parent: parent.into(), directory: directory.iter().collect() })
     }
 
-    /// Creates the folder, writable for everyone. An existing one is not changed.
+    /// Creates the directory, writable for everyone. An existing one is not changed.
     fn make(&self) -> Result<(), Refusal> {
-        // Only root may access the parent folders.
+        // Only root may access the parent directories.
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.parent)?;
         let mut at = open_parent(&self.parent)?;
-        let last = self.folder.components().count() - 1;
-        for (index, part) in self.folder.iter().enumerate() {
+        let last = self.directory.components().count() - 1;
+        for (index, part) in self.directory.iter().enumerate() {
             let name = Path::new(part);
             let mode = if index == last { 0o777 } else { 0o755 };
             let is_new = match rustix::fs::mkdirat(&at, name, Mode::from_raw_mode(mode)) {
@@ -181,11 +181,11 @@ impl VolumeFolder {
         Ok(())
     }
 
-    /// Renames the folder so that nobody can find it any more. Returns the record of the pending removal, if the folder
+    /// Renames the directory so that nobody can find it any more. Returns the record of the pending removal, if the directory
     /// existed.
     fn retire(&self, records: &Path) -> Result<Option<PathBuf>, Refusal> {
         let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
-        let (Some(above), Some(name)) = (self.folder.parent(), self.folder.file_name().map(Path::new)) else {
+        let (Some(above), Some(name)) = (self.directory.parent(), self.directory.file_name().map(Path::new)) else {
             return Ok(None);
         };
         let opened = open_parent(&self.parent).and_then(|parent| {
@@ -205,13 +205,13 @@ impl VolumeFolder {
         std::fs::write(&record, real.join(&hidden).as_os_str().as_encoded_bytes())?;
         File::open(&record)?.sync_all()?;
         rustix::fs::renameat(&at, name, &at, &hidden)?;
-        // Checked after renaming, when no new pod can mount the folder.
+        // Checked after renaming, when no new pod can mount the directory.
         let is_used = is_mounted_anywhere(&real.join(&hidden));
         if !matches!(is_used, Ok(false)) {
             rustix::fs::renameat(&at, &hidden, &at, name)?;
             std::fs::remove_file(&record)?;
             is_used?;
-            return Err(Refusal::Mounted(self.parent.join(&self.folder)));
+            return Err(Refusal::Mounted(self.parent.join(&self.directory)));
         }
         Ok(Some(record))
     }
@@ -222,7 +222,7 @@ fn open_parent(parent: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(parent, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Opens a folder without following symbolic links.
+/// Opens a directory without following symbolic links.
 fn open_below(at: impl AsFd, path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn names_of_volumes_and_nothing_else() {
-        for (folder, expected) in [
+        for (directory, expected) in [
             (VOLUME, true),
             ("pvc-0b6c2e0e-6a0c-4a6e-9d3b-6f7c3a5d2e10_default", false),
             ("pvc-0b6c_default_data", false),
@@ -253,8 +253,8 @@ mod tests {
             ("default/data//y", false),
             ("../data", false),
         ] {
-            let parts: Vec<&str> = folder.split('/').collect();
-            assert_eq!(VolumeFolder::new("/data", &parts).is_ok(), expected, "{folder:?}");
+            let parts: Vec<&str> = directory.split('/').collect();
+            assert_eq!(VolumeDirectory::new("/data", &parts).is_ok(), expected, "{directory:?}");
         }
         for (parent, expected) in [
             ("/data/x", true),
@@ -265,20 +265,20 @@ mod tests {
             ("/data/../etc", false),
             ("/a b", false),
         ] {
-            assert_eq!(VolumeFolder::new(parent, &[VOLUME]).is_ok(), expected, "{parent:?}");
+            assert_eq!(VolumeDirectory::new(parent, &[VOLUME]).is_ok(), expected, "{parent:?}");
         }
     }
 
     #[tokio::test]
-    async fn a_folder_comes_and_goes_with_what_is_in_it() {
+    async fn a_directory_comes_and_goes_with_what_is_in_it() {
         let root = tempfile::tempdir().unwrap();
         let parent = root.path().join("storage");
         let records = root.path().join("records");
-        for folder in [[VOLUME].as_slice(), &["default", "data", "x"]] {
-            let place = VolumeFolder::new(parent.to_str().unwrap(), folder).unwrap();
+        for directory in [[VOLUME].as_slice(), &["default", "data", "x"]] {
+            let place = VolumeDirectory::new(parent.to_str().unwrap(), directory).unwrap();
             assert!(place.retire(&records).unwrap().is_none(), "there is nothing to remove");
             place.make().unwrap();
-            let path = parent.join(&place.folder);
+            let path = parent.join(&place.directory);
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o7777, 0o777);
             std::fs::write(path.join("file"), "data").unwrap();
             place.make().unwrap();
@@ -304,10 +304,10 @@ mod tests {
         std::fs::create_dir(&parent).unwrap();
         symlink(&other, parent.join("default")).unwrap();
         symlink(&other, parent.join(VOLUME)).unwrap();
-        for folder in [[VOLUME].as_slice(), &["default", "data"]] {
-            let place = VolumeFolder::new(parent.to_str().unwrap(), folder).unwrap();
-            assert!(matches!(place.make(), Err(Refusal::Io(_))), "{folder:?}");
-            assert!(matches!(place.retire(&records), Err(Refusal::Io(_))), "{folder:?}");
+        for directory in [[VOLUME].as_slice(), &["default", "data"]] {
+            let place = VolumeDirectory::new(parent.to_str().unwrap(), directory).unwrap();
+            assert!(matches!(place.make(), Err(Refusal::Io(_))), "{directory:?}");
+            assert!(matches!(place.retire(&records), Err(Refusal::Io(_))), "{directory:?}");
         }
         assert!(other.join("data").exists());
     }

@@ -12,32 +12,32 @@ use tokio::io::AsyncReadExt as _;
 use super::query::Query;
 use super::responses::{streamed, text};
 
-pub const FOLDER: &str = "/var/log";
+pub const DIRECTORY: &str = "/var/log";
 const CHUNK: usize = 32 << 10;
 
-/// Lists a folder below `root`, or sends a file. Links must stay below `root`.
+/// Lists a directory below `root`, or sends a file. Links must stay below `root`.
 pub fn serve(root: &Path, parts: &[&str], query: &Query) -> Response {
     if query.get("query").is_some() {
         return text(StatusCode::NOT_IMPLEMENTED, "Coracle does not query the journal: use journalctl on the node");
     }
     let path = parts.join("/");
     let is_inside = |found: &Path| root.canonicalize().is_ok_and(|root| found.starts_with(root));
-    let folder = root.join(&path).canonicalize().ok().filter(|found| found.is_dir() && is_inside(found));
-    let answer = match folder {
-        Some(folder) => list(&folder),
+    let directory = root.join(&path).canonicalize().ok().filter(|found| found.is_dir() && is_inside(found));
+    let answer = match directory {
+        Some(directory) => list(&directory),
         None => kubelet_volumes::volumes::open_file_inside(root, &path).map(send),
     };
     answer.unwrap_or_else(|_| text(StatusCode::NOT_FOUND, "404 page not found"))
 }
 
-fn list(folder: &Path) -> io::Result<Response> {
+fn list(directory: &Path) -> io::Result<Response> {
     let name = |entry: std::fs::DirEntry| {
         let slash = if entry.file_type().is_ok_and(|kind| kind.is_dir()) { "/" } else { "" };
         let name =
             entry.file_name().to_string_lossy().replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
         name + slash
     };
-    let mut names: Vec<String> = std::fs::read_dir(folder)?.flatten().map(name).collect();
+    let mut names: Vec<String> = std::fs::read_dir(directory)?.flatten().map(name).collect();
     names.sort();
     let mut page = "<pre>\n".to_owned();
     for name in names {
@@ -72,8 +72,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_files_below_the_folder_are_served() {
-        let root = tempfile::tempdir().expect("a folder");
+    async fn only_files_below_the_directory_are_served() {
+        let root = tempfile::tempdir().expect("a directory");
         std::fs::write(root.path().join("a<b"), "line\n").expect("written");
         std::os::unix::fs::symlink("/etc", root.path().join("out")).expect("a link");
         let get = |parts: &[&str]| serve(root.path(), parts, &Query::parse(""));

@@ -27,7 +27,7 @@ pub async fn render(kubelet: &Kubelet) -> String {
     gauge("kubelet_running_pods", "Pods with a running container", vec![(String::new(), running as i64)]);
     let containers = count(states.iter().flatten().map(|state| labels(&[("container_state", state)])));
     gauge("kubelet_running_containers", "Containers by state", containers);
-    let volumes = uids.iter().flat_map(|uid| volume_plugins(&kubelet.folders().pod(uid).join("volumes")));
+    let volumes = uids.iter().flat_map(|uid| volume_plugins(&kubelet.directories().pod(uid).join("volumes")));
     let volumes = count(volumes.map(|plugin| labels(&[("plugin_name", &plugin), ("state", "actual_state_of_world")])));
     gauge("volume_manager_total_volumes", "Volumes of pods", volumes);
     for (role, identity) in kubelet.config.server.iter().flat_map(|server| &server.certificates) {
@@ -46,13 +46,13 @@ fn container_states(kubelet: &Kubelet, uid: &str) -> Vec<&'static str> {
     states.filter_map(|state| state.running.map(|_| "running").or(state.terminated.map(|_| "exited"))).collect()
 }
 
-/// The plugin of each volume in a pod's folder.
-fn volume_plugins(folder: &Path) -> Vec<String> {
-    let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
+/// The plugin of each volume in a pod's directory.
+fn volume_plugins(directory: &Path) -> Vec<String> {
+    let entries = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
     let of = |plugin: std::fs::DirEntry| {
         vec![plugin.file_name().to_string_lossy().replace('~', "/"); entries(&plugin.path()).count()]
     };
-    entries(folder).flat_map(of).collect()
+    entries(directory).flat_map(of).collect()
 }
 
 fn count(all: impl Iterator<Item = String>) -> Vec<(String, i64)> {

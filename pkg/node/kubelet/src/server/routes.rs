@@ -69,7 +69,7 @@ fn tail(uri: &Uri) -> Vec<&str> {
 }
 
 async fn node_log(uri: Uri, query: Query) -> Response {
-    node_logs::serve(node_logs::FOLDER.as_ref(), &tail(&uri), &query)
+    node_logs::serve(node_logs::DIRECTORY.as_ref(), &tail(&uri), &query)
 }
 
 async fn container_log(state: ServerState, Path(path): Path<ContainerPath>, query: Query) -> Response {

@@ -79,8 +79,8 @@ async fn allow_longer(bus: &Connection, drop_in: &Path, wanted: Duration) -> zbu
         "# Written by coracle for --shutdown-grace-period.\n[Login]\nInhibitDelayMaxSec={}\n",
         wanted.as_secs()
     );
-    if let Some(folder) = drop_in.parent() {
-        tokio::fs::create_dir_all(folder).await?;
+    if let Some(directory) = drop_in.parent() {
+        tokio::fs::create_dir_all(directory).await?;
     }
     tokio::fs::write(drop_in, text).await?;
     // SIGHUP makes logind read its configuration again.
@@ -198,7 +198,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_machine_waits_until_pods_were_stopped_and_again_after_it_was_called_off() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let Some(_daemon) = Daemon::start(dir.path()) else {
             eprintln!("SKIPPED: dbus-daemon is not installed");
             return;

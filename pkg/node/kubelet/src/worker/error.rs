@@ -23,7 +23,7 @@ pub enum SyncError {
     #[error("error killing pod: {0}")]
     Kill(#[source] cri::Error),
     #[error("error making pod data directory {}: {source}", path.display())]
-    Folder {
+    Directory {
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -64,7 +64,7 @@ impl SyncError {
                 }
                 return;
             }
-            Self::Folder { .. } => "Failed",
+            Self::Directory { .. } => "Failed",
             Self::Cgroups { .. } => "FailedCreatePodContainer",
             Self::Claims(_) => "FailedPrepareDynamicResources",
             Self::Sandbox(_) => "FailedCreatePodSandBox",

@@ -77,7 +77,7 @@ impl Worker {
     /// The volumes of a pod with a permit are flushed first.
     pub(super) async fn tear_down_volumes(&mut self, pod: &Pod, part: Part) -> Result<(), VolumeError> {
         if self.kubelet.permits.as_ref().is_some_and(|permits| permits.status(pod.uid()).is_some()) {
-            let volumes = self.kubelet.folders().volumes(pod.uid());
+            let volumes = self.kubelet.directories().volumes(pod.uid());
             let flushed = tokio::task::spawn_blocking(move || guard::flush(&volumes)).await;
             flushed
                 .unwrap_or_else(|error| Err(error.into()))

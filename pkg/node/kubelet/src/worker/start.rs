@@ -126,7 +126,7 @@ impl Session<'_> {
     async fn flush(&self, image: &v1::Image) {
         let checkpoint = OptionFuture::from(self.kubelet.checkpoint.as_ref().map(Checkpoint::flush));
         let image = async {
-            if let Ok(Some(directory)) = crate::gc::image_folder(self.kubelet).await {
+            if let Ok(Some(directory)) = crate::gc::image_directory(self.kubelet).await {
                 self.kubelet.images.flush(&image.id, directory).await;
             }
         };
@@ -293,7 +293,7 @@ impl Session<'_> {
             pod_ips: self.pod_ips,
             host_ips: &host_ips,
             node: &self.kubelet.node_resources(),
-            folders: self.kubelet.folders(),
+            directories: self.kubelet.directories(),
             services: self.kubelet.service_variables(self.pod).await?,
         };
         let environment = env::environment(container, &facts, self.objects).await?;
@@ -308,7 +308,7 @@ impl Session<'_> {
         grant.cdi.extend(self.kubelet.claims.devices(self.pod, container)?);
         if !grant.cdi.is_empty() && cdi::is_unknown_to(&self.kubelet.runtime.version().await?) {
             let devices = std::mem::take(&mut grant.cdi);
-            grant.add(cdi::resolve(&devices, &cdi::FOLDERS.map(Path::new))?);
+            grant.add(cdi::resolve(&devices, &cdi::DIRECTORIES.map(Path::new))?);
         }
         Ok(container_config(Ingredients {
             pod: self.pod,
@@ -333,8 +333,8 @@ impl Session<'_> {
         if let Some(last) = self.status.find(&container.name) {
             return last.restart_count + 1;
         }
-        let folder = crate::logs::log_directory(self.pod).join(&container.name);
-        crate::logs::last_attempt(&folder).map_or(0, |last| last + 1)
+        let directory = crate::logs::log_directory(self.pod).join(&container.name);
+        crate::logs::last_attempt(&directory).map_or(0, |last| last + 1)
     }
 
     /// Mounts the pod's hosts file, unless the container mounts something else there.
@@ -347,7 +347,7 @@ impl Session<'_> {
         let (hostname, domain) = crate::runtime::sandbox::hostname_and_domain(self.pod, &config.cluster_domain);
         let node_hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
         let text = dns::hosts_file(self.pod, self.pod_ips, &hostname, &domain, &node_hosts);
-        let path = self.kubelet.folders().hosts_file(self.pod.uid());
+        let path = self.kubelet.directories().hosts_file(self.pod.uid());
         if std::fs::read_to_string(&path).ok().as_deref() != Some(text.as_str()) {
             std::fs::write(&path, text)?;
         }
@@ -365,9 +365,9 @@ impl Session<'_> {
         if termination_path(container).is_empty() {
             return Ok(None);
         }
-        let folder = self.kubelet.folders().container(self.pod.uid(), &container.name);
-        std::fs::create_dir_all(&folder)?;
-        let path = folder.join(format!("{:08x}", rand::random::<u32>()));
+        let directory = self.kubelet.directories().container(self.pod.uid(), &container.name);
+        std::fs::create_dir_all(&directory)?;
+        let path = directory.join(format!("{:08x}", rand::random::<u32>()));
         std::fs::write(&path, "")?;
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
         Ok(Some(path.display().to_string()))

@@ -137,11 +137,11 @@ impl Worker {
         false
     }
 
-    /// Sets up the pod's folder, cgroup and volumes.
+    /// Sets up the pod's directory, cgroup and volumes.
     async fn prepare(&mut self, pod: &Arc<Pod>) -> Result<Next, SyncError> {
         let kubelet = self.kubelet.clone();
-        let path = kubelet.folders().pod(pod.uid());
-        std::fs::create_dir_all(&path).map_err(|source| SyncError::Folder { path, source })?;
+        let path = kubelet.directories().pod(pod.uid());
+        std::fs::create_dir_all(&path).map_err(|source| SyncError::Directory { path, source })?;
         if self.runtime.ready_sandbox().is_none() {
             let made = kubelet.cgroups.make_pod(pod, kubelet.config.pod_pids_max).await;
             made.map_err(|source| SyncError::Cgroups { uid: pod.uid().to_owned(), source })?;

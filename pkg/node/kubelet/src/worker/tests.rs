@@ -31,7 +31,7 @@ impl Bench {
 
     pub fn configured(configure: impl FnOnce(&mut Config)) -> Self {
         let fake = Arc::new(Fake::new());
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let shutdown = Shutdown::new();
         fake.add_image("busybox:1");
         let mut config = Config::for_tests();
@@ -281,7 +281,7 @@ async fn a_running_pod_is_left_alone_after_our_restart() {
     bench.until("running", |b| b.phase("u5") == "Running").await;
     let before = bench.fake.calls();
     // To the runtime, a restart of the kubelet looks like a second kubelet.
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let mut config = Config::for_tests();
     config.root_dir = root.path().to_owned();
     let again = crate::build(config, bench.fake.clone(), bench.fake.clone(), &bench.shutdown).expect("a kubelet");
@@ -329,7 +329,7 @@ async fn a_pod_that_was_given_everything_starts_with_no_server_in_reach() {
         bench.kubelet.upsert(pod("u7"), Source::Checkpoint);
         if missing.is_none() {
             bench.until("running", |b| b.phase("u7") == "Running").await;
-            let token = bench.kubelet.folders().pod("u7").join("volumes/kubernetes.io~projected/api/token");
+            let token = bench.kubelet.directories().pod("u7").join("volumes/kubernetes.io~projected/api/token");
             assert_eq!(std::fs::read_to_string(token).expect("a token"), "t");
         } else {
             tokio::time::sleep(Duration::from_secs(60)).await;

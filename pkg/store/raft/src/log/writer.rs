@@ -136,7 +136,7 @@ impl Drop for Writer {
 const NICE: i32 = -10;
 
 /// Raises the priority of the calling thread. It has little to do, but every write waits for it, and threads that
-/// prepare the next writes could keep it from a processor for milliseconds. On Linux, contrary to POSIX, niceness is
+/// prepare the next writes could keep it from a CPU for milliseconds. On Linux, contrary to POSIX, niceness is
 /// per thread.
 fn go_first() {
     if let Err(error) = rustix::process::setpriority_process(None, NICE) {

@@ -50,9 +50,9 @@ pub struct PeerConfig {
     pub advertise: String,
     /// The server's name, unique in the group.
     pub name: String,
-    /// Must require client certificates of the peers' authority; every holder of one can be a member.
+    /// Must require client certificates of the peers' CA; every holder of one can be a member.
     pub server: Arc<rustls::ServerConfig>,
-    /// Contains this member's certificate, with the peers' authority as its root.
+    /// Contains this member's certificate, with the peers' CA as its root.
     pub client: Arc<rustls::ClientConfig>,
 }
 

@@ -72,7 +72,7 @@ impl Service {
             }
             return Err(Status::failed_precondition(format!("this is member {:016x}, not {to:016x}", identity.id())));
         }
-        // A joiner accepts the first cluster that adds it; only its members have certificates of the peers' authority.
+        // A joiner accepts the first cluster that adds it; only its members have certificates of the peers' CA.
         let own = match identity.cluster() {
             Some(own) => own,
             None if cluster == 0 || what != For::Following => {

@@ -153,10 +153,10 @@ impl Cluster {
         self.nodes.remove(&id).unwrap().abort().await;
     }
 
-    /// The leader that a majority follows.
+    /// The leader that a quorum follows.
     pub(super) async fn leader(&self) -> u64 {
         let mut found = None;
-        eventually("a leader that a majority follows", || {
+        eventually("a leader that a quorum follows", || {
             let leaders: Vec<_> = self.nodes.values().filter_map(|node| node.leader()).collect();
             found = leaders.iter().copied().find(|leader| {
                 let same = leaders.iter().filter(|other| *other == leader).count();

@@ -107,7 +107,7 @@ async fn reads_that_come_together_ask_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_writes_and_reads_say_so_and_go_on_after() {
+async fn without_a_quorum_writes_and_reads_say_so_and_go_on_after() {
     let mut cluster = Cluster::new();
     cluster.config.read_timeout = Duration::from_millis(700);
     cluster.config.proposal_timeout = Duration::from_secs(1);
@@ -144,7 +144,7 @@ async fn a_leader_cut_off_is_replaced_and_what_it_took_alone_is_gone() {
     let old = cluster.leader().await;
     let others: Vec<_> = (1..=3).filter(|id| *id != old).collect();
     cluster.net.split(&[old], &others);
-    // The old leader appends this to its log and never hears from a majority.
+    // The old leader appends this to its log and never hears from a quorum.
     let alone = cluster.nodes[&old].clone();
     let lost = tokio::spawn(async move { alone.propose(&create("/lost", 10)).await });
     cluster.write(others[0], "/kept").await;
@@ -281,7 +281,7 @@ async fn members_are_listed_alike_everywhere() {
     cluster.stop().await;
 }
 
-/// Processor time that this process has used, in seconds.
+/// CPU time that this process has used, in seconds.
 fn processor_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     // After the name, which may contain anything: fields 14 and 15, in hundredths of a second.
@@ -299,7 +299,7 @@ async fn an_idle_group_with_a_dead_member_rests() {
     let fsyncs = cluster.fsyncs();
     tokio::time::sleep(Duration::from_secs(3)).await;
     let used = processor_seconds() - used;
-    // A busy loop would use a whole processor.
+    // A busy loop would use a whole CPU.
     assert!(used < 1.5, "{used} s of 3 s");
     assert_eq!(cluster.fsyncs(), fsyncs, "an idle member writes nothing");
     cluster.stop().await;

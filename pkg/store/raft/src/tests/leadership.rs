@@ -12,7 +12,7 @@ async fn becomes(leads: &mut watch::Receiver<bool>, expected: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_majority_is_none() {
+async fn a_leader_without_a_quorum_is_none() {
     let cluster = Cluster::of(3).await;
     let old = cluster.leader().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
@@ -41,7 +41,7 @@ async fn a_single_member_leads_from_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_majority_waits_without_spinning() {
+async fn a_leader_without_a_quorum_waits_without_spinning() {
     let cluster = Cluster::of(3).await;
     let old = cluster.leader().await;
     let mut leads = cluster.nodes[&old].leadership();

@@ -288,7 +288,7 @@ async fn the_last_member_goes_on_when_the_leader_of_two_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_non_voting_member_serves_without_counting_for_the_majority() {
+async fn a_non_voting_member_serves_without_counting_for_the_quorum() {
     let mut cluster = Cluster::of(1).await;
     cluster.config.non_voting = true;
     let second = cluster.start(2).await;

@@ -14,13 +14,13 @@ const EARLIER: u64 = 0xbeef;
 const LATER: u64 = 1_000_000;
 
 /// A group on the file system, whose members talk over real sockets.
-struct Folders {
+struct Directories {
     root: tempfile::TempDir,
     /// Provides the certificates.
     group: Cluster,
 }
 
-impl Folders {
+impl Directories {
     fn new() -> Self {
         Self { root: tempfile::tempdir().unwrap(), group: Cluster::new() }
     }
@@ -48,9 +48,9 @@ impl Folders {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_of_a_joiner_that_has_nothing_yet_is_read() {
-    let folders = Folders::new();
-    folders.open(1, true).await.0.shutdown().await;
-    let found = offline::read(&folders.path(1)).unwrap();
+    let directories = Directories::new();
+    directories.open(1, true).await.0.shutdown().await;
+    let found = offline::read(&directories.path(1)).unwrap();
     assert!(found.learner && found.others.is_empty() && keys(&found.state).is_empty());
 }
 
@@ -103,10 +103,10 @@ async fn what_was_made_starts_as_a_group_of_one_that_nobody_can_take_for_the_old
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn others_that_join_what_was_made_get_all_of_it() {
-    let folders = Folders::new();
-    let (state, owner) = make(&folders.path(1));
-    let (one, _) = folders.open(1, false).await;
-    let (two, address) = folders.open(2, true).await;
+    let directories = Directories::new();
+    let (state, owner) = make(&directories.path(1));
+    let (one, _) = directories.open(1, false).await;
+    let (two, address) = directories.open(2, true).await;
     one.add_member(two.id(), &name(2), &address).await.unwrap();
     two.ready(SOON).await.unwrap();
     assert_eq!(two.cluster_id(), owner.cluster);
@@ -119,37 +119,37 @@ async fn others_that_join_what_was_made_get_all_of_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_several_is_revived_and_those_of_before_are_told() {
-    let folders = Folders::new();
-    let (one, first) = folders.open(1, false).await;
-    let (two, second) = folders.open(2, true).await;
+    let directories = Directories::new();
+    let (one, first) = directories.open(1, false).await;
+    let (two, second) = directories.open(2, true).await;
     one.add_member(two.id(), &name(2), &second).await.unwrap();
     two.ready(SOON).await.unwrap();
     for number in 0..50 {
         change(&two, &create(&format!("/k/{number:03}"), 500)).await.unwrap();
     }
     let cluster = one.cluster_id();
-    assert!(matches!(offline::read(&folders.path(1)), Err(OpenError::Locked { .. })), "it is in use");
+    assert!(matches!(offline::read(&directories.path(1)), Err(OpenError::Locked { .. })), "it is in use");
     // Both lose power, so nobody transfers leadership.
     one.abort().await;
     two.abort().await;
 
-    let found = offline::read(&folders.path(1)).unwrap();
+    let found = offline::read(&directories.path(1)).unwrap();
     assert_eq!((found.owner.cluster, found.learner), (cluster, false));
     assert_eq!(found.others, [Other { name: name(2), address: second.clone() }]);
     assert_eq!(keys(&found.state).len(), 50, "acknowledged data exist");
-    let new = folders.root.path().join("new");
+    let new = directories.root.path().join("new");
     let state = found.state.moved_on(LATER, &[] as &[&str]);
     let owner = offline::create(&new, &state, found.owner.cluster.into_iter().collect()).unwrap();
     drop(found.directory);
-    std::fs::rename(folders.path(1), folders.root.path().join("old")).unwrap();
-    std::fs::rename(&new, folders.path(1)).unwrap();
+    std::fs::rename(directories.path(1), directories.root.path().join("old")).unwrap();
+    std::fs::rename(&new, directories.path(1)).unwrap();
 
-    let one = folders.open_at(1, &first, false).await;
+    let one = directories.open_at(1, &first, false).await;
     assert_ne!(one.cluster_id(), cluster);
     assert_eq!(one.cluster_id(), owner.cluster);
     change(&one, &create("/after", 10)).await.unwrap();
     // The other member restarts with its old data, and contacts the one it knows.
-    let two = folders.open_at(2, &second, false).await;
+    let two = directories.open_at(2, &second, false).await;
     eventually("it is told", || two.is_replaced()).await;
     assert!(two.is_removed() && !one.is_removed());
     assert!(change(&two, &create("/lost", 10)).await.is_err());

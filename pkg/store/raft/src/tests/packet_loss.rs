@@ -8,7 +8,7 @@ fn shun(member: u64) -> PacketLoss {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_majority_replaces_a_leader_that_it_shuns_but_still_hears() {
+async fn a_quorum_replaces_a_leader_that_it_shuns_but_still_hears() {
     let cluster = Cluster::of(3).await;
     let old = cluster.leader().await;
     let followers = || cluster.nodes.iter().filter(|(id, _)| **id != old).map(|(_, node)| node);

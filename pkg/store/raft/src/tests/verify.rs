@@ -1,4 +1,4 @@
-//! Verifies a stopped server's folder.
+//! Verifies a stopped server's directory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,9 +28,9 @@ fn contents(path: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_is_read_whole_and_left_as_it_is() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("db");
+async fn a_directory_is_read_whole_and_left_as_it_is() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("db");
     let node = filled(&path).await;
     let locked = verify(&path).unwrap_err();
     assert!(matches!(locked, OpenError::Locked { .. }), "{locked}");
@@ -43,14 +43,14 @@ async fn a_folder_is_read_whole_and_left_as_it_is() {
     assert_eq!(of("state.redb")[0].contents, "40 records at revision 41, applied to entry 41");
     assert!(of(".log").len() > 1 && of(".log")[0].contents.contains("frames"), "{found:?}");
     assert!(of("FORMAT")[0].contents.starts_with("member "));
-    let missing = verify(folder.path()).unwrap_err();
+    let missing = verify(directory.path()).unwrap_err();
     assert!(matches!(missing, OpenError::Foreign { .. }), "{missing}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_damaged_is_named_with_its_place() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("db");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("db");
     filled(&path).await.shutdown().await;
     let before = contents(&path);
     let mut random = Random(0x5ca1e);

@@ -60,7 +60,7 @@ pub fn overcome() -> anyhow::Result<()> {
         step("a lost connection is opened again", || changed(71).and_then(|()| reconnected(hosts)))?;
         step("a run that loses its lock stops", || changed(72).and_then(|()| lost_lock(hosts)))?;
         step("the lock of a run that is cut off ends", || changed(73).and_then(|()| stale_lock(hosts)))?;
-        step("an uninstall removes the right folder, or nothing", || uninstalled(hosts))
+        step("an uninstall removes the right directory, or nothing", || uninstalled(hosts))
     })
 }
 
@@ -192,8 +192,8 @@ fn uninstalled(hosts: &[Host]) -> anyhow::Result<()> {
     agent.run(UNINSTALL)?;
     cluster("reset --yes")?;
     for host in hosts {
-        // The test's images are in the default folder.
-        ensure!(host.run("ls /var/lib/coracle")? == "agent\n", "the wrong folder of {} is removed", host.name);
+        // The test's images are in the default directory.
+        ensure!(host.run("ls /var/lib/coracle")? == "agent\n", "the wrong directory of {} is removed", host.name);
         is_empty(host)?;
     }
     Ok(())

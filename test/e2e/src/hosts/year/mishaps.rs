@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use rand::Rng as _;
 
 use super::machines::wait_until_ready;
-use super::{FOLDER, LIMIT, SPARE, Year};
+use super::{DIRECTORY, LIMIT, SPARE, Year};
 use crate::hosts::offsite::wipe;
 use crate::kubectl::eventually;
 
@@ -36,7 +36,7 @@ impl Year<'_> {
         let (is_segment, ending) = [(true, ".age"), (false, ".age"), (false, ".json")][self.random.random_range(0..3)];
         // Without the administrator's choice of a line, the cluster rightly waits for a new one.
         let is_chosen = |key: &str| {
-            key.starts_with(&format!("{FOLDER}/log/")) == is_segment
+            key.starts_with(&format!("{DIRECTORY}/log/")) == is_segment
                 && key.ends_with(ending)
                 && !key.ends_with("/lines.json")
         };

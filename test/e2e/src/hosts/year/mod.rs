@@ -32,7 +32,7 @@ const AGENT: usize = 3;
 const SPARE: usize = 4;
 /// A new segment of the log takes a write for each page.
 const SLOW_WRITE: Duration = Duration::from_millis(1);
-const FOLDER: &str = "production";
+const DIRECTORY: &str = "production";
 const LIMIT: Duration = Duration::from_secs(90);
 
 struct Year<'a> {
@@ -62,7 +62,7 @@ pub fn played() -> anyhow::Result<()> {
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;
     let (key, recipient) = s3::recovery_key("recovery.key")?;
     let archive = "log-archive: true\nlog-archive-interval: 1s\netcd-s3-timeout: 10s\n";
-    let config = format!("{}{recipient}{archive}", bucket.settings(FOLDER));
+    let config = format!("{}{recipient}{archive}", bucket.settings(DIRECTORY));
     explained(machines, |hosts| {
         hosts.iter().try_for_each(machines::remove_images)?;
         [0, 1, 2, SPARE].iter().try_for_each(|at| hosts[*at].write("etc/config.yaml", &config))?;

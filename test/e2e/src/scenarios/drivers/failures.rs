@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::ensure;
 
-use super::{Driver, FOLDER, LIMIT, NAME, claim, pod, ready};
+use super::{Driver, DIRECTORY, LIMIT, NAME, claim, pod, ready};
 use crate::kubectl::{Kubectl, eventually};
 
 /// A volume that was never staged is not unstaged. One that cannot be unstaged does not keep its pod.
@@ -17,7 +17,7 @@ pub fn stage_and_unstage(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
             Ok(())
         })
     };
-    let user = pod("refused", "persistentVolumeClaim: {claimName: refused}", FOLDER, "true");
+    let user = pod("refused", "persistentVolumeClaim: {claimName: refused}", DIRECTORY, "true");
     let staged = count("NodeStageVolume");
     let unstaged = count("NodeUnstageVolume");
     fs::create_dir_all(&failing)?;

@@ -85,7 +85,7 @@ impl fmt::Display for Source<'_> {
     }
 }
 
-/// Whether `upper` is `lower` or a folder above it.
+/// Whether `upper` is `lower` or a directory above it.
 fn contains(upper: &str, lower: &str) -> bool {
     lower.strip_prefix(upper).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

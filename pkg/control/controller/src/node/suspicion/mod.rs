@@ -62,7 +62,7 @@ impl Controller {
             (Some(old), Some(new)) => {
                 reported_by(old).chain(reported_by(new)).for_each(|name| self.queue.add(ObjectKey::new("", name)));
             }
-            // The size of a majority has changed.
+            // The size of a quorum has changed.
             _ => self.nodes.list().iter().for_each(|node| self.queue.add(ObjectKey::of(&**node))),
         }
     }

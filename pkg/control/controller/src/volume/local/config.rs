@@ -1,4 +1,4 @@
-//! `config.json` of the ConfigMap `local-path-config`, which determines the folders for volumes on each node. Format
+//! `config.json` of the ConfigMap `local-path-config`, which determines the directories for volumes on each node. Format
 //! and texts are those of local-path-provisioner.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ struct NodePaths {
     paths: Vec<String>,
 }
 
-/// Folders by node.
+/// Directories by node.
 type Paths = BTreeMap<String, Vec<String>>;
 
 #[derive(Debug)]
@@ -72,24 +72,24 @@ fn paths(wire: Wire) -> Result<Paths, PathConfigError> {
     }
     let mut paths = Paths::new();
     for NodePaths { node, paths: listed } in wire.node_path_map.unwrap_or_default() {
-        let mut folders: Vec<String> = Vec::new();
+        let mut directories: Vec<String> = Vec::new();
         for path in listed {
             if !path.starts_with('/') {
                 return Err(PathConfigError::RelativePath { path, node });
             }
-            let folder = Path::new(&path).components().as_path().display().to_string();
-            if folder == "/" {
+            let directory = Path::new(&path).components().as_path().display().to_string();
+            if directory == "/" {
                 return Err(PathConfigError::RootPath { node });
             }
-            if folders.contains(&folder) {
+            if directories.contains(&directory) {
                 return Err(PathConfigError::DuplicatePath { path, node });
             }
-            folders.push(folder);
+            directories.push(directory);
         }
         if paths.contains_key(&node) {
             return Err(PathConfigError::DuplicateNode { node });
         }
-        paths.insert(node, folders);
+        paths.insert(node, directories);
     }
     Ok(paths)
 }
@@ -109,7 +109,7 @@ impl Config {
         Ok(Self { classes: classes.collect::<Result<_, PathConfigError>>()?, all: paths(wire)? })
     }
 
-    /// The folder for a volume of the class on a node. If there are several, a given volume always gets the same one.
+    /// The directory for a volume of the class on a node. If there are several, a given volume always gets the same one.
     pub fn path(
         &self,
         class: &str,
@@ -121,21 +121,21 @@ impl Config {
             true => &self.all,
             false => self.classes.get(class).ok_or_else(|| PathConfigError::UnknownClass(class.to_owned()))?,
         };
-        let folders = paths
+        let directories = paths
             .get(node)
             .or_else(|| paths.get(OTHER_NODES))
             .ok_or_else(|| PathConfigError::UnknownNode(node.to_owned()))?;
-        if folders.is_empty() {
+        if directories.is_empty() {
             return Err(PathConfigError::NoPath { node: node.to_owned() });
         }
         match requested {
             Some(path) => {
-                let found = folders.iter().find(|folder| *folder == path);
+                let found = directories.iter().find(|directory| *directory == path);
                 found
                     .map(String::as_str)
                     .ok_or_else(|| PathConfigError::UnknownPath { path: path.to_owned(), node: node.to_owned() })
             }
-            None => Ok(&folders[volume.bytes().map(usize::from).sum::<usize>() % folders.len()]),
+            None => Ok(&directories[volume.bytes().map(usize::from).sum::<usize>() % directories.len()]),
         }
     }
 }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_has_its_folders() {
+    fn each_node_has_its_directories() {
         let config = config(json!([
             { "node": OTHER_NODES, "paths": ["/opt/local/"] }, { "node": "a", "paths": ["/a", "/b"] }, { "node": "closed", "paths": [] },
         ]))

@@ -9,7 +9,7 @@ use kube::api::PostParams;
 use volume_binding::{Reclaim, Volume, VolumePhase};
 
 use super::volume::{FINALIZER, HOSTNAME, NODE, split, split_taken_over};
-use super::{PROVISIONER, Provisioner, folders};
+use super::{PROVISIONER, Provisioner, directories};
 use crate::node::is_ready;
 use crate::skeleton::{Error, SyncResult, delete_uid, ignore_not_found, is_not_found, live};
 
@@ -50,7 +50,7 @@ impl Provisioner {
         if self.is_claimed(&known).await? {
             return Err(Error::Wait("the claim still exists"));
         }
-        if let Err(why) = self.remove_folder(&known, &live).await {
+        if let Err(why) = self.remove_directory(&known, &live).await {
             let text = format!("failed to delete volume {name}: {why}");
             self.context.recorder.event(&reference(&live), EventType::Warning, "VolumeFailedDelete", &text);
             return Ok(Some(self.retry(&known.name)));
@@ -77,35 +77,35 @@ impl Provisioner {
         }
     }
 
-    async fn remove_folder(&self, known: &Volume, live: &PersistentVolume) -> Result<(), String> {
+    async fn remove_directory(&self, known: &Volume, live: &PersistentVolume) -> Result<(), String> {
         let spec = live.spec.as_ref().ok_or("no path set")?;
         let paths = (spec.local.as_ref().map(|local| &local.path), spec.host_path.as_ref().map(|host| &host.path));
         let path = paths.0.or(paths.1).ok_or("no path set")?;
         let owner = known.claim.as_ref().ok_or("no claim set")?;
         let Some(node) = self.node_of(known, live)? else {
-            tracing::info!(volume = %known.name, "the volume's node is gone, and its folder with it");
+            tracing::info!(volume = %known.name, "the volume's node is gone, and its directory with it");
             return Ok(());
         };
-        let (parent, folder) = split(path, &owner.namespace, &owner.name)
-            .or_else(|| split_taken_over(path, &known.name, self.configured_folder(known, &node).as_deref()))
-            .ok_or_else(|| format!("{path} is not the folder of a volume of {}", owner.key()))?;
+        let (parent, directory) = split(path, &owner.namespace, &owner.name)
+            .or_else(|| split_taken_over(path, &known.name, self.configured_directory(known, &node).as_deref()))
+            .ok_or_else(|| format!("{path} is not the directory of a volume of {}", owner.key()))?;
         if self.nodes.get("", &node).is_some_and(|node| !is_ready(&node)) {
             // A request would time out; the node's return triggers another sync.
             return Err(format!("node {node} is not ready"));
         }
-        let asked = folders::ask(&self.context.client, Method::DELETE, &node, parent, folder).await;
+        let asked = directories::ask(&self.context.client, Method::DELETE, &node, parent, directory).await;
         asked.map_err(|refusal| refusal.text)
     }
 
-    /// The node's folder in which this volume would be created today.
-    fn configured_folder(&self, volume: &Volume, node: &str) -> Option<String> {
+    /// The node's directory in which this volume would be created today.
+    fn configured_directory(&self, volume: &Volume, node: &str) -> Option<String> {
         let class = self.classes.get("", &volume.class);
         let requested = class.as_ref().and_then(|class| class.parameters.as_ref()?.get("nodePath"));
         let config = self.config.lock().clone().ok()?;
         config.path(&volume.class, node, requested.map(String::as_str), &volume.name).ok().map(str::to_owned)
     }
 
-    /// The name of the node with the folder; `None` if the cluster no longer has that node.
+    /// The name of the node with the directory; `None` if the cluster no longer has that node.
     fn node_of(&self, known: &Volume, live: &PersistentVolume) -> Result<Option<String>, String> {
         if let Some(name) = live.metadata.annotations.as_ref().and_then(|all| all.get(NODE)) {
             return Ok(self.nodes.get("", name).map(|_| name.clone()));

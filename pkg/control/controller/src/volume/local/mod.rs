@@ -1,13 +1,13 @@
-//! The packaged provisioner `rancher.io/local-path`, whose volumes are folders on the node of the first pod that uses
+//! The packaged provisioner `rancher.io/local-path`, whose volumes are directories on the node of the first pod that uses
 //! the claim.
 //!
 //! It does the same as local-path-provisioner, with the same classes, names, annotations and configuration, so either
-//! can serve the other's volumes. But instead of running a helper pod for each folder, it asks the node's kubelet.
-//! [`packaged`] creates the default class, [`config`] determines the folders, and [`volume`] their names.
+//! can serve the other's volumes. But instead of running a helper pod for each directory, it asks the node's kubelet.
+//! [`packaged`] creates the default class, [`config`] determines the directories, and [`volume`] their names.
 
 mod config;
 mod delete;
-mod folders;
+mod directories;
 mod packaged;
 mod provision;
 mod volume;
@@ -33,7 +33,7 @@ const PROVISIONER: &str = "rancher.io/local-path";
 /// Name of its queue, and source of its Events.
 pub const NAME: &str = PROVISIONER;
 const WORKERS: usize = 8;
-/// Delay between attempts to remove a folder, doubled each time up to the maximum.
+/// Delay between attempts to remove a directory, doubled each time up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
@@ -45,7 +45,7 @@ pub enum LocalStorage {
     /// Unknown here; another process that runs these controllers decides.
     #[default]
     Unmanaged,
-    /// This process does, in this folder unless the configuration says otherwise.
+    /// This process does, in this directory unless the configuration says otherwise.
     Enabled { path: String },
 }
 

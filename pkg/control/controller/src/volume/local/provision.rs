@@ -1,4 +1,4 @@
-//! Provisions a volume for a claim: a folder on the node chosen by the scheduler, and its PersistentVolume.
+//! Provisions a volume for a claim: a directory on the node chosen by the scheduler, and its PersistentVolume.
 
 use std::fmt::Display;
 
@@ -10,7 +10,7 @@ use kube::Api;
 use kube::api::PostParams;
 use volume_binding::{Claim, SELECTED_NODE, waits_for_consumer};
 
-use super::{PROVISIONER, Provisioner, folders, volume};
+use super::{PROVISIONER, Provisioner, directories, volume};
 use crate::node::is_ready;
 use crate::skeleton::{Error, SyncResult, is_already_exists, live};
 
@@ -33,7 +33,7 @@ impl Refusal {
     }
 }
 
-/// Refuses claims that a local folder cannot satisfy.
+/// Refuses claims that a local directory cannot satisfy.
 fn check(claim: &PersistentVolumeClaim, class: &StorageClass) -> Result<(), String> {
     let Some(spec) = &claim.spec else { return Ok(()) };
     if spec.volume_mode.as_deref() == Some("Block") {
@@ -123,9 +123,9 @@ impl Provisioner {
         let config = self.config.lock().clone()?;
         let parent =
             config.path(claim.class_name(), host, parameter("nodePath"), name).map_err(Refusal::of_the_node)?;
-        let folder = volume::folder(name, &live.metadata, parameter("pathPattern"))?;
-        let object = volume::object(name, &format!("{parent}/{folder}"), &node, live, class)?;
-        let made = folders::ask(&self.context.client, Method::PUT, host, parent, &folder).await;
+        let directory = volume::directory(name, &live.metadata, parameter("pathPattern"))?;
+        let object = volume::object(name, &format!("{parent}/{directory}"), &node, live, class)?;
+        let made = directories::ask(&self.context.client, Method::PUT, host, parent, &directory).await;
         made.map_err(|refusal| Refusal { text: refusal.text, is_of_the_node: !refusal.is_final })?;
         Ok(object)
     }
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_folder_cannot_be() {
+    fn what_a_directory_cannot_be() {
         for (spec, parameters, expected) in [
             (json!({ "accessModes": ["ReadWriteOnce"] }), json!({ "nodePath": "/x" }), None),
             (json!({ "accessModes": ["ReadWriteOncePod"] }), Value::Null, None),

@@ -12,9 +12,9 @@ use volume_binding::PROVISIONED_BY;
 use super::PROVISIONER;
 
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
-/// Annotation with the node that has the volume's folder.
+/// Annotation with the node that has the volume's directory.
 pub const NODE: &str = "local.path.provisioner/selected-node";
-/// Keeps the volume until its folder is removed, even if somebody deletes the object first.
+/// Keeps the volume until its directory is removed, even if somebody deletes the object first.
 pub const FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 
 /// Why a claim and its class describe no volume.
@@ -24,7 +24,7 @@ pub enum LocalVolumeError {
     Pattern { pattern: String, cause: Box<Self> },
     #[error("pathPattern must start with {{{{ .PVC.Namespace }}}}/{{{{ .PVC.Name }}}}/: {0}")]
     ForeignPath(String),
-    #[error("folder path contains invalid references: {0}")]
+    #[error("directory path contains invalid references: {0}")]
     InvalidPath(String),
     #[error("unclosed action")]
     UnclosedAction,
@@ -38,8 +38,8 @@ pub enum LocalVolumeError {
     Json(#[from] serde_json::Error),
 }
 
-/// The volume's folder below the node's: the pattern of its class, or a unique name.
-pub fn folder(volume: &str, claim: &ObjectMeta, pattern: Option<&str>) -> Result<String, LocalVolumeError> {
+/// The volume's directory below the node's: the pattern of its class, or a unique name.
+pub fn directory(volume: &str, claim: &ObjectMeta, pattern: Option<&str>) -> Result<String, LocalVolumeError> {
     let namespace = claim.namespace.as_deref().unwrap_or("");
     let name = claim.name.as_deref().unwrap_or("");
     let Some(pattern) = pattern else { return Ok(format!("{volume}_{namespace}_{name}")) };
@@ -88,7 +88,7 @@ fn value<'a>(field: &str, volume: &'a str, claim: &'a ObjectMeta) -> Result<&'a 
     }
 }
 
-/// The PersistentVolume of a folder, for the claim it was created for.
+/// The PersistentVolume of a directory, for the claim it was created for.
 pub fn object(
     name: &str,
     path: &str,
@@ -126,7 +126,7 @@ pub fn object(
     Ok(typed(&volume)?)
 }
 
-/// Splits the path of a volume into the node's folder and the volume's own, as created by [`folder`].
+/// Splits the path of a volume into the node's directory and the volume's own, as created by [`directory`].
 pub fn split<'a>(path: &'a str, namespace: &str, claim: &str) -> Option<(&'a str, &'a str)> {
     let own = format!("/{namespace}/{claim}");
     let is_whole = |at: &usize| matches!(path.as_bytes().get(at + own.len()), None | Some(b'/'));
@@ -139,14 +139,14 @@ pub fn split<'a>(path: &'a str, namespace: &str, claim: &str) -> Option<(&'a str
     (at > 0).then(|| (&path[..at], &path[at + 1..]))
 }
 
-/// Like [`split`], for a volume that was created for another claim than its last one. Its folder is either named after
-/// the volume, or follows a pattern below `configured`, the node's folder for volumes.
+/// Like [`split`], for a volume that was created for another claim than its last one. Its directory is either named after
+/// the volume, or follows a pattern below `configured`, the node's directory for volumes.
 pub fn split_taken_over<'a>(path: &'a str, volume: &str, configured: Option<&str>) -> Option<(&'a str, &'a str)> {
     let named = path.rsplit_once('/').filter(|(_, name)| name.starts_with(&format!("{volume}_")));
     named.or_else(|| {
         let parent = configured?;
-        let folder = path.strip_prefix(parent)?.strip_prefix('/')?;
-        Some((&path[..parent.len()], folder))
+        let directory = path.strip_prefix(parent)?.strip_prefix('/')?;
+        Some((&path[..parent.len()], directory))
     })
 }
 
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_called_by_a_pattern() {
+    fn directories_are_called_by_a_pattern() {
         for (pattern, expected) in [
             (None, Ok("pvc-1_ns_data")),
             (Some("{{ .PVC.Namespace }}/{{ .PVC.Name }}"), Ok("ns/data")),
@@ -172,20 +172,20 @@ mod tests {
                 Some("ns/database"),
                 Err("pathPattern must start with {{ .PVC.Namespace }}/{{ .PVC.Name }}/: ns/database"),
             ),
-            (Some("ns/data/../../x"), Err("folder path contains invalid references: ns/data/../../x")),
+            (Some("ns/data/../../x"), Err("directory path contains invalid references: ns/data/../../x")),
             (Some("ns/data/{{ .PVC.Labels.no }}"), Err("the claim has no no")),
             (Some("ns/data/{{ .PVC.UID }}"), Err("{{ .PVC.UID }} is not supported")),
             (Some("ns/data/{{ .PVName"), Err("unclosed action")),
         ] {
-            let folder = folder("pvc-1", &claim().metadata, pattern).map_err(|error| error.to_string());
+            let directory = directory("pvc-1", &claim().metadata, pattern).map_err(|error| error.to_string());
             match expected {
                 Ok(expected) => {
-                    let folder = folder.unwrap();
-                    assert_eq!(folder, expected);
-                    let path = format!("/opt/ns/data/x/{folder}");
-                    assert_eq!(split(&path, "ns", "data"), Some(("/opt/ns/data/x", folder.as_str())));
+                    let directory = directory.unwrap();
+                    assert_eq!(directory, expected);
+                    let path = format!("/opt/ns/data/x/{directory}");
+                    assert_eq!(split(&path, "ns", "data"), Some(("/opt/ns/data/x", directory.as_str())));
                 }
-                Err(text) => assert!(folder.as_ref().is_err_and(|why| why.ends_with(text)), "{folder:?}"),
+                Err(text) => assert!(directory.as_ref().is_err_and(|why| why.ends_with(text)), "{directory:?}"),
             }
         }
         assert_eq!(split("/opt/other", "ns", "data"), None);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_is_found_after_another_claim_took_the_volume() {
+    fn the_directory_is_found_after_another_claim_took_the_volume() {
         assert_eq!(split_taken_over("/s/pvc-1_ns_first", "pvc-1", None), Some(("/s", "pvc-1_ns_first")));
         assert_eq!(split_taken_over("/s/ns/first/x", "pvc-1", Some("/s")), Some(("/s", "ns/first/x")));
         for foreign in ["/srv/ns/first", "/home/pvc-12_ns_first", "/s"] {

@@ -1,4 +1,4 @@
-//! Nodes with folders of volumes, which respond like kubelets behind the API server's proxy.
+//! Nodes with directories of volumes, which respond like kubelets behind the API server's proxy.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ type Body = UnsyncBoxBody<Bytes, BoxError>;
 #[derive(Default)]
 struct State {
     /// By node and path.
-    folders: BTreeSet<(String, String)>,
+    directories: BTreeSet<(String, String)>,
     removed: Vec<(String, String)>,
     away: BTreeSet<String>,
 }
@@ -36,28 +36,28 @@ impl Nodes {
 
     /// The machine is lost with its disk.
     pub fn lose(&self, node: &str) {
-        self.0.lock().folders.retain(|(of, _)| of != node);
+        self.0.lock().directories.retain(|(of, _)| of != node);
     }
 
-    pub fn folders(&self) -> Vec<(String, String)> {
-        self.0.lock().folders.iter().cloned().collect()
+    pub fn directories(&self) -> Vec<(String, String)> {
+        self.0.lock().directories.iter().cloned().collect()
     }
 
-    /// Node and path of each removed folder, in order of removal.
+    /// Node and path of each removed directory, in order of removal.
     pub fn removed(&self) -> Vec<(String, String)> {
         self.0.lock().removed.clone()
     }
 
-    fn answer(&self, method: &Method, node: &str, folder: &str, parent: &str) -> (u16, String) {
+    fn answer(&self, method: &Method, node: &str, directory: &str, parent: &str) -> (u16, String) {
         let mut state = self.0.lock();
         if state.away.contains(node) {
             return (503, format!("node {node} is away"));
         }
-        let place = (node.to_owned(), format!("{parent}/{folder}"));
+        let place = (node.to_owned(), format!("{parent}/{directory}"));
         match *method {
-            Method::PUT => drop(state.folders.insert(place)),
+            Method::PUT => drop(state.directories.insert(place)),
             Method::DELETE => {
-                if state.folders.remove(&place) {
+                if state.directories.remove(&place) {
                     state.removed.push(place);
                 }
             }
@@ -83,12 +83,12 @@ impl Nodes {
                 let path = request.uri().path().to_owned();
                 let asked =
                     path.strip_prefix("/api/v1/nodes/").and_then(|rest| rest.split_once("/proxy/localVolumes/"));
-                let Some((node, folder)) = asked else {
+                let Some((node, directory)) = asked else {
                     let answer = service.oneshot(request).await.map_err(Into::<BoxError>::into)?;
                     return Ok::<_, BoxError>(answer.map(|body| body.map_err(Into::into).boxed_unsync()));
                 };
                 let parent = request.uri().query().and_then(|query| query.strip_prefix("path=")).unwrap_or_default();
-                let (code, text) = nodes.answer(request.method(), node, folder, &parent.replace("%2F", "/"));
+                let (code, text) = nodes.answer(request.method(), node, directory, &parent.replace("%2F", "/"));
                 let body: Body = Full::new(Bytes::from(text)).map_err(|never| match never {}).boxed_unsync();
                 Ok(Response::builder().status(code).body(body)?)
             }

@@ -50,13 +50,13 @@ impl Csi {
         let source = &job.source;
         let name = job.request.spec.name();
         let data = self.data(job);
-        let own = if source.is_device { self.places.device_data(name) } else { job.request.folder.clone() };
+        let own = if source.is_device { self.places.device_data(name) } else { job.request.directory.clone() };
         let staged = self.places.staged(&source.driver, &source.handle);
         let is_first = !source.is_device && Data::load(&staged).is_none() && Data::load(&own).is_none();
         data.save(&own).map_err(io_error("writing down the volume"))?;
         if source.is_device {
-            let target = self.target(true, &job.request.folder, name, job.request.context.pod.uid());
-            link_device(&target, &job.request.folder).map_err(io_error("linking the device"))?;
+            let target = self.target(true, &job.request.directory, name, job.request.context.pod.uid());
+            link_device(&target, &job.request.directory).map_err(io_error("linking the device"))?;
         }
         if source.is_ephemeral || !job.driver.capabilities.stages {
             return Ok(None);
@@ -67,7 +67,7 @@ impl Csi {
             data.save(&staged).map_err(io_error("writing down the volume"))?;
             staged.join("globalmount")
         };
-        std::fs::create_dir_all(&path).map_err(io_error("making the staging folder"))?;
+        std::fs::create_dir_all(&path).map_err(io_error("making the staging directory"))?;
         let request = v1::NodeStageVolumeRequest {
             volume_id: source.handle.clone(),
             publish_context: job.publish_context.clone(),
@@ -91,9 +91,9 @@ impl Csi {
         let source = &job.source;
         let context = job.request.context;
         let name = job.request.spec.name();
-        let target = self.target(source.is_device, &job.request.folder, name, context.pod.uid());
+        let target = self.target(source.is_device, &job.request.directory, name, context.pod.uid());
         if let Some(parent) = target.parent() {
-            std::fs::create_dir_all(parent).map_err(io_error("making the folder of the volume"))?;
+            std::fs::create_dir_all(parent).map_err(io_error("making the directory of the volume"))?;
         }
         let mut secrets = self.secret("NodePublishSecretRef", source.publish_secret.as_ref()).await?;
         let mut volume_context = source.context(job.object.as_deref(), context.pod);

@@ -30,10 +30,10 @@ use kubelet_base::warn_once;
 use self::attached::Announced;
 use self::expand::must_expand;
 use self::job::Job;
-use self::places::{Data, PluginFolder, published};
+use self::places::{Data, PluginDirectory, published};
 use self::source::Source;
 use super::{
-    Backing, Failure, Folders, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
+    Backing, Failure, Directories, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
     selinux,
 };
 use crate::drivers::{CsiHost, Driver, Drivers};
@@ -50,8 +50,8 @@ pub struct Csi {
     client: Option<client::Client>,
     informers: Option<client::Informers>,
     objects: OnceLock<Informer<CSIDriver>>,
-    folders: Folders,
-    places: PluginFolder,
+    directories: Directories,
+    places: PluginDirectory,
     node: String,
     /// Allows one call at a time for each volume.
     turns: Turns,
@@ -117,13 +117,13 @@ impl VolumePlugin for Csi {
     }
 
     async fn tear_down(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
-        let data_folder =
-            if remains.is_device { self.places.device_data(&remains.name) } else { remains.folder.clone() };
+        let data_directory =
+            if remains.is_device { self.places.device_data(&remains.name) } else { remains.directory.clone() };
         // Only the pod's own record is left.
-        let Some(data) = Data::load(&data_folder) else { return forget(remains) };
+        let Some(data) = Data::load(&data_directory) else { return forget(remains) };
         let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
         let driver = self.drivers.get(&data.driver_name)?;
-        let target = self.target(remains.is_device, &remains.folder, &remains.name, remains.uid);
+        let target = self.target(remains.is_device, &remains.directory, &remains.name, remains.uid);
         let request =
             v1::NodeUnpublishVolumeRequest { volume_id: data.volume_handle.clone(), target_path: driver.path(&target) };
         driver.node.unpublish(request).await?;
@@ -139,7 +139,7 @@ impl VolumePlugin for Csi {
                 outcome => outcome?,
             }
             if remains.is_device {
-                Data::remove(&data_folder).map_err(io_error("forgetting the volume"))?;
+                Data::remove(&data_directory).map_err(io_error("forgetting the volume"))?;
             }
         }
         // The last step, so that everything before it is retried after a failure.
@@ -170,7 +170,7 @@ impl VolumePlugin for Csi {
     }
 
     fn in_use(&self) -> Vec<String> {
-        let published = published(self.folders.all_pods(), None).into_values();
+        let published = published(self.directories.all_pods(), None).into_values();
         let all = published
             .chain(self.places.all_staged().into_iter().map(|(_, data)| data))
             .chain(self.places.all_devices());
@@ -182,14 +182,14 @@ impl VolumePlugin for Csi {
     /// A crash or a failed call may have left volumes staged that no pod uses any more.
     async fn undo_rests(&self, name: &str) {
         let Ok(driver) = self.drivers.get(name) else { return };
-        for (folder, data) in self.places.staged_by(name) {
+        for (directory, data) in self.places.staged_by(name) {
             let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
-            let mut used = published(self.folders.all_pods(), None).into_values();
+            let mut used = published(self.directories.all_pods(), None).into_values();
             // The last pod may have released the volume while this waited for its turn.
-            if Data::load(&folder).is_none() || used.any(|other| other.is_same_volume(&data)) {
+            if Data::load(&directory).is_none() || used.any(|other| other.is_same_volume(&data)) {
                 continue;
             }
-            if let Err(error) = unstage(&driver, &data, &folder, false).await {
+            if let Err(error) = unstage(&driver, &data, &directory, false).await {
                 warn_once!(
                     &data.volume_handle,
                     error,
@@ -205,14 +205,14 @@ impl VolumePlugin for Csi {
 }
 
 impl Csi {
-    pub fn new(host: &CsiHost, folders: Folders) -> Self {
+    pub fn new(host: &CsiHost, directories: Directories) -> Self {
         Self {
             drivers: host.drivers.clone(),
             client: host.client.clone(),
             informers: host.informers.clone(),
             objects: OnceLock::new(),
-            folders,
-            places: PluginFolder::new(&host.root_dir),
+            directories,
+            places: PluginDirectory::new(&host.root_dir),
             node: host.node_name.clone(),
             turns: Turns::default(),
             announced: Announced::default(),
@@ -228,46 +228,46 @@ impl Csi {
         Ok(objects.store().get("", driver))
     }
 
-    fn target(&self, is_device: bool, folder: &Path, volume: &str, uid: &str) -> PathBuf {
-        if is_device { self.places.published_device(volume, uid) } else { folder.join("mount") }
+    fn target(&self, is_device: bool, directory: &Path, volume: &str, uid: &str) -> PathBuf {
+        if is_device { self.places.published_device(volume, uid) } else { directory.join("mount") }
     }
 
     /// Whether another pod on the node uses the volume.
     fn is_used(&self, remains: &Remains<'_>, data: &Data) -> bool {
         if !remains.is_device {
-            let all = published(self.folders.all_pods(), None);
-            return all.iter().any(|(folder, other)| *folder != remains.folder && other.is_same_volume(data));
+            let all = published(self.directories.all_pods(), None);
+            return all.iter().any(|(directory, other)| *directory != remains.directory && other.is_same_volume(data));
         }
-        let pods = std::fs::read_dir(self.folders.all_pods()).into_iter().flatten().flatten();
-        let links = pods.map(|pod| self.folders.device(&pod.file_name().to_string_lossy(), "csi", &remains.name));
-        links.into_iter().any(|link| link != remains.folder && link.is_symlink())
+        let pods = std::fs::read_dir(self.directories.all_pods()).into_iter().flatten().flatten();
+        let links = pods.map(|pod| self.directories.device(&pod.file_name().to_string_lossy(), "csi", &remains.name));
+        links.into_iter().any(|link| link != remains.directory && link.is_symlink())
     }
 }
 
 /// Removes the record that the pod uses the volume.
 fn forget(remains: &Remains<'_>) -> Result<(), VolumeError> {
     let forgotten = if remains.is_device {
-        gone_is_fine(std::fs::remove_file(&remains.folder))
+        gone_is_fine(std::fs::remove_file(&remains.directory))
     } else {
-        Data::remove(&remains.folder)
+        Data::remove(&remains.directory)
     };
     forgotten.map_err(io_error("forgetting the volume"))
 }
 
-async fn unstage(driver: &Driver, data: &Data, folder: &Path, is_device: bool) -> Result<(), VolumeError> {
-    let path = if is_device { folder.to_owned() } else { folder.join("globalmount") };
+async fn unstage(driver: &Driver, data: &Data, directory: &Path, is_device: bool) -> Result<(), VolumeError> {
+    let path = if is_device { directory.to_owned() } else { directory.join("globalmount") };
     if driver.capabilities.stages {
         let volume_id = data.volume_handle.clone();
         let request = v1::NodeUnstageVolumeRequest { volume_id, staging_target_path: driver.path(&path) };
         driver.node.unstage(request).await?;
     }
-    forget_staged(&path, folder)
+    forget_staged(&path, directory)
 }
 
-/// Removes a staging path and the `folder` with its record. For a device, both are the same.
-fn forget_staged(path: &Path, folder: &Path) -> Result<(), VolumeError> {
-    // Fails if the folder is not empty, because the driver may have left its mount.
+/// Removes a staging path and the `directory` with its record. For a device, both are the same.
+fn forget_staged(path: &Path, directory: &Path) -> Result<(), VolumeError> {
+    // Fails if the directory is not empty, because the driver may have left its mount.
     gone_is_fine(std::fs::remove_dir(path)).map_err(io_error(format!("removing {}", path.display())))?;
-    let forgotten = Data::remove(folder).and_then(|()| gone_is_fine(std::fs::remove_dir(folder)));
+    let forgotten = Data::remove(directory).and_then(|()| gone_is_fine(std::fs::remove_dir(directory)));
     forgotten.map_err(io_error("forgetting the volume"))
 }

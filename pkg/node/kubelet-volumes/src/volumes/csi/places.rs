@@ -32,17 +32,17 @@ pub struct Data {
 }
 
 impl Data {
-    pub fn load(folder: &Path) -> Option<Self> {
-        read(&folder.join(DATA))
+    pub fn load(directory: &Path) -> Option<Self> {
+        read(&directory.join(DATA))
     }
 
-    pub fn save(&self, folder: &Path) -> std::io::Result<()> {
-        std::fs::create_dir_all(folder)?;
-        write_changed(&folder.join(DATA), self)
+    pub fn save(&self, directory: &Path) -> std::io::Result<()> {
+        std::fs::create_dir_all(directory)?;
+        write_changed(&directory.join(DATA), self)
     }
 
-    pub fn remove(folder: &Path) -> std::io::Result<()> {
-        gone_is_fine(std::fs::remove_file(folder.join(DATA)))
+    pub fn remove(directory: &Path) -> std::io::Result<()> {
+        gone_is_fine(std::fs::remove_file(directory.join(DATA)))
     }
 
     pub fn is_same_volume(&self, other: &Self) -> bool {
@@ -52,14 +52,14 @@ impl Data {
 
 /// `<root>/plugins/kubernetes.io/csi`.
 #[derive(Clone, Debug)]
-pub struct PluginFolder(PathBuf);
+pub struct PluginDirectory(PathBuf);
 
-impl PluginFolder {
+impl PluginDirectory {
     pub fn new(root_dir: &Path) -> Self {
         Self(root_dir.join("plugins/kubernetes.io/csi"))
     }
 
-    /// The folder of a volume that all pods of the node share. The volume is staged in its subfolder `globalmount`.
+    /// The directory of a volume that all pods of the node share. The volume is staged in its subdirectory `globalmount`.
     pub fn staged(&self, driver: &str, handle: &str) -> PathBuf {
         self.0.join(driver).join(format!("{:x}", Sha256::digest(handle)))
     }
@@ -79,14 +79,14 @@ impl PluginFolder {
 
     /// The records of all volumes that pods use as block devices.
     pub fn all_devices(&self) -> Vec<Data> {
-        let folders = std::fs::read_dir(self.0.join("volumeDevices")).into_iter().flatten().flatten();
-        folders.filter_map(|entry| Data::load(&entry.path().join("data"))).collect()
+        let directories = std::fs::read_dir(self.0.join("volumeDevices")).into_iter().flatten().flatten();
+        directories.filter_map(|entry| Data::load(&entry.path().join("data"))).collect()
     }
 
-    /// All staged volumes of a driver, with their folders.
+    /// All staged volumes of a driver, with their directories.
     pub fn staged_by(&self, driver: &str) -> Vec<(PathBuf, Data)> {
-        let folders = std::fs::read_dir(self.0.join(driver)).into_iter().flatten().flatten().map(|entry| entry.path());
-        folders.filter_map(|folder| Some((folder.clone(), Data::load(&folder)?))).collect()
+        let directories = std::fs::read_dir(self.0.join(driver)).into_iter().flatten().flatten().map(|entry| entry.path());
+        directories.filter_map(|directory| Some((directory.clone(), Data::load(&directory)?))).collect()
     }
 
     /// All staged volumes of all drivers.
@@ -101,13 +101,13 @@ pub fn ephemeral_handle(uid: &str, volume: &str) -> String {
     format!("csi-{:x}", Sha256::digest(format!("{uid}{volume}")))
 }
 
-/// The folders of published volumes with their records: those named `volume`, or all.
+/// The directories of published volumes with their records: those named `volume`, or all.
 pub fn published(all_pods: &Path, volume: Option<&str>) -> BTreeMap<PathBuf, Data> {
-    let entries = |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let volumes = entries(all_pods.to_owned()).flat_map(|pod| entries(pod.join("volumes/kubernetes.io~csi")));
     let named =
-        volumes.filter(|folder| volume.is_none_or(|name| folder.file_name().is_some_and(|found| found == name)));
-    named.filter_map(|folder| Some((folder.clone(), Data::load(&folder)?))).collect()
+        volumes.filter(|directory| volume.is_none_or(|name| directory.file_name().is_some_and(|found| found == name)));
+    named.filter_map(|directory| Some((directory.clone(), Data::load(&directory)?))).collect()
 }
 
 #[cfg(test)]
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn names_are_upstreams() {
-        let places = PluginFolder::new(Path::new("/k"));
+        let places = PluginDirectory::new(Path::new("/k"));
         let hash = "2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae";
         let staged = format!("/k/plugins/kubernetes.io/csi/d.example/{hash}");
         assert_eq!(places.staged("d.example", "foo"), PathBuf::from(staged));
@@ -125,8 +125,8 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_by_upstream_and_found_again() {
-        let root = tempfile::tempdir().expect("a folder");
-        let folder = root.path().join("pods/u/volumes/kubernetes.io~csi/pv");
+        let root = tempfile::tempdir().expect("a directory");
+        let directory = root.path().join("pods/u/volumes/kubernetes.io~csi/pv");
         let data = Data {
             driver_name: "d".into(),
             volume_handle: "h".into(),
@@ -136,17 +136,17 @@ mod tests {
             volume_lifecycle_mode: "Persistent".into(),
             selinux_context: String::new(),
         };
-        data.save(&folder).expect("written");
+        data.save(&directory).expect("written");
         let text: serde_json::Value =
-            serde_json::from_slice(&std::fs::read(folder.join(DATA)).expect("there")).expect("JSON");
+            serde_json::from_slice(&std::fs::read(directory.join(DATA)).expect("there")).expect("JSON");
         let expected = serde_json::json!({"driverName": "d", "volumeHandle": "h", "specVolID": "pv", "nodeName": "n",
             "attachmentID": "csi-1", "volumeLifecycleMode": "Persistent"});
         assert_eq!(text, expected);
         let pods = root.path().join("pods");
-        assert_eq!(published(&pods, Some("pv")), BTreeMap::from([(folder.clone(), data)]));
+        assert_eq!(published(&pods, Some("pv")), BTreeMap::from([(directory.clone(), data)]));
         assert!(published(&pods, Some("other")).is_empty() && published(&pods, None).len() == 1);
-        Data::remove(&folder).expect("removed");
-        Data::remove(&folder).expect("gone already");
+        Data::remove(&directory).expect("removed");
+        Data::remove(&directory).expect("gone already");
         assert!(published(&pods, None).is_empty());
     }
 }

@@ -42,8 +42,8 @@ impl Fc {
 
     /// The names of the disk's devices, one for each path to it, from udev's links.
     fn find(&self, root: &Path) -> Vec<String> {
-        let target = |folder: &str, name: &str| {
-            let target = std::fs::read_link(root.join(folder).join(name)).ok()?;
+        let target = |directory: &str, name: &str| {
+            let target = std::fs::read_link(root.join(directory).join(name)).ok()?;
             Some(target.file_name()?.to_string_lossy().into_owned())
         };
         let mut found: Vec<String> = if self.ports.is_empty() {

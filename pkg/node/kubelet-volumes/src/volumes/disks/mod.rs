@@ -27,7 +27,7 @@ use super::ownership::Group;
 use super::tools::Tools;
 use super::unseen::bind_for_pod;
 use super::{
-    Backing, Failure, Folders, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
+    Backing, Failure, Directories, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
     link_device,
 };
 
@@ -37,7 +37,7 @@ pub trait Disk: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Upstream's name of the volume type, without `kubernetes.io/`.
     const TYPE: &'static str;
 
-    /// The mount point on the node, below the folder of the volume type.
+    /// The mount point on the node, below the directory of the volume type.
     fn place(&self) -> PathBuf;
 
     /// Operations on disks with the same key run one at a time.
@@ -52,7 +52,7 @@ pub trait Disk: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
 
 /// The plugin for one type of disk.
 pub struct Disks<D> {
-    folders: Folders,
+    directories: Directories,
     tools: Arc<dyn Tools>,
     turns: Turns,
     of: PhantomData<fn(D)>,
@@ -65,12 +65,12 @@ pub struct Staged {
 }
 
 impl<D: Disk> Disks<D> {
-    pub fn new(folders: Folders, tools: Arc<dyn Tools>) -> Self {
-        Self { folders, tools, turns: Turns::default(), of: PhantomData }
+    pub fn new(directories: Directories, tools: Arc<dyn Tools>) -> Self {
+        Self { directories, tools, turns: Turns::default(), of: PhantomData }
     }
 
     fn record(&self, uid: &str, volume: &str) -> PathBuf {
-        self.folders.plugin(D::TYPE).join("pods").join(uid).join(format!("{volume}.json"))
+        self.directories.plugin(D::TYPE).join("pods").join(uid).join(format!("{volume}.json"))
     }
 
     /// Mounts the disk on the node for the pod of the request, unless it is already mounted.
@@ -82,9 +82,9 @@ impl<D: Disk> Disks<D> {
         read_only: bool,
     ) -> Result<Staged, Failure> {
         let turn = self.turns.of(&disk.turn()).await;
-        std::fs::create_dir_all(&request.folder).map_err(io_error("making the mount point"))?;
+        std::fs::create_dir_all(&request.directory).map_err(io_error("making the mount point"))?;
         self.write_down(request, disk)?;
-        let path = self.folders.plugin(D::TYPE).join(disk.place());
+        let path = self.directories.plugin(D::TYPE).join(disk.place());
         if is_mounted(&path) {
             return Ok(Staged { path, _turn: turn });
         }
@@ -104,18 +104,18 @@ impl<D: Disk> Disks<D> {
     async fn link(&self, request: &Request<'_>, disk: &D) -> Result<(), Failure> {
         let _turn = self.turns.of(&disk.turn()).await;
         // After a crash the link leads to the record, so it must be created first.
-        if !request.folder.is_symlink() {
-            link_device(Path::new("pending"), &request.folder).map_err(io_error("linking the device"))?;
+        if !request.directory.is_symlink() {
+            link_device(Path::new("pending"), &request.directory).map_err(io_error("linking the device"))?;
         }
         self.write_down(request, disk)?;
         let device = disk.attach(&*self.tools).await.map_err(Failure::at(Step::SetUpDevice))?;
-        Ok(link_device(&device, &request.folder).map_err(io_error("linking the device"))?)
+        Ok(link_device(&device, &request.directory).map_err(io_error("linking the device"))?)
     }
 
     fn write_down(&self, request: &Request<'_>, disk: &D) -> Result<(), VolumeError> {
         let record = self.record(request.context.pod.uid(), request.spec.name());
-        let folder = record.parent().map_or(Ok(()), std::fs::create_dir_all);
-        folder.and_then(|()| write_changed(&record, disk)).map_err(io_error("writing down the volume"))
+        let directory = record.parent().map_or(Ok(()), std::fs::create_dir_all);
+        directory.and_then(|()| write_changed(&record, disk)).map_err(io_error("writing down the volume"))
     }
 
     /// Releases the disk for one pod, and detaches it if no other pod uses it.
@@ -123,15 +123,15 @@ impl<D: Disk> Disks<D> {
         let record = self.record(remains.uid, &remains.name);
         let Some(disk) = read::<D>(&record) else { return Ok(()) };
         let _turn = self.turns.of(&disk.turn()).await;
-        let folder = remains.folder.clone();
+        let directory = remains.directory.clone();
         let is_device = remains.is_device;
         blocking("letting go of the volume", move || {
-            if is_device { gone_is_fine(std::fs::remove_file(folder)) } else { unmount_below(&folder) }
+            if is_device { gone_is_fine(std::fs::remove_file(directory)) } else { unmount_below(&directory) }
         })
         .await?;
         let others = self.others(&record);
         if !others.iter().any(|other| other.place() == disk.place()) {
-            let staged = self.folders.plugin(D::TYPE).join(disk.place());
+            let staged = self.directories.plugin(D::TYPE).join(disk.place());
             blocking("unmounting the disk", move || unstage(&staged)).await?;
             disk.detach(&*self.tools, &others).await?;
         }
@@ -144,8 +144,8 @@ impl<D: Disk> Disks<D> {
     /// The disks in all records except this one.
     fn others(&self, record: &Path) -> Vec<D> {
         let entries =
-            |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        let all = entries(self.folders.plugin(D::TYPE).join("pods")).flat_map(entries);
+            |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+        let all = entries(self.directories.plugin(D::TYPE).join("pods")).flat_map(entries);
         all.filter(|path| path != record).filter_map(|path| read(&path)).collect()
     }
 }
@@ -198,7 +198,7 @@ impl<D: FromNetwork> VolumePlugin for Disks<D> {
             return Ok(made.clone());
         }
         let Remote { disk, fs_type, read_only } = D::find(request).await.map_err(Failure::at(Step::NewMounter))?;
-        let made = Made { path: request.folder.clone(), read_only, ..Made::default() };
+        let made = Made { path: request.directory.clone(), read_only, ..Made::default() };
         if request.spec.is_device() {
             self.link(request, &disk).await?;
             return Ok(made);

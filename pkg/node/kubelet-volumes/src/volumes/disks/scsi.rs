@@ -4,14 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use component_base::watcher::{FolderWatcher, WatchFlags};
+use component_base::watcher::{DirectoryWatcher, WatchFlags};
 
 use crate::volumes::VolumeError;
 use crate::volumes::tools::Tools;
 
-/// The sorted names in a folder; empty if the folder does not exist.
-pub fn names(folder: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+/// The sorted names in a directory; empty if the directory does not exist.
+pub fn names(directory: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort_unstable();
     names
@@ -42,7 +42,7 @@ pub fn device(name: &str) -> PathBuf {
 
 /// Calls `find` now and whenever a device appears, for at most `patience`.
 pub async fn wait_for<T>(root: &Path, patience: Duration, find: impl Fn() -> Option<T>) -> Option<T> {
-    let watcher = FolderWatcher::new(&root.join("dev"), WatchFlags::CREATE).ok();
+    let watcher = DirectoryWatcher::new(&root.join("dev"), WatchFlags::CREATE).ok();
     let look = async {
         loop {
             if let Some(found) = find() {

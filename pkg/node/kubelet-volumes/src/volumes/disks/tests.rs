@@ -10,23 +10,23 @@ fn disk(lun: i32) -> Value {
 
 /// The leftovers of a pod's volume after a crash.
 fn leave(disks: &Disks<Iscsi>, uid: &str, lun: i32) -> PathBuf {
-    let folder = disks.folders.volume(uid, "iscsi", "v");
-    std::fs::create_dir_all(&folder).expect("a folder");
+    let directory = disks.directories.volume(uid, "iscsi", "v");
+    std::fs::create_dir_all(&directory).expect("a directory");
     let record = disks.record(uid, "v");
-    std::fs::create_dir_all(record.parent().expect("a folder")).expect("a folder");
+    std::fs::create_dir_all(record.parent().expect("a directory")).expect("a directory");
     write_changed(&record, &disk(lun)).expect("written");
-    folder
+    directory
 }
 
 #[tokio::test]
 async fn a_disk_goes_with_its_last_pod() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let tools = Arc::new(Recorded::new(&[]));
-    let disks: Disks<Iscsi> = Disks::new(Folders::new(root.path()), tools.clone());
-    let folders = [("u1", 1), ("u2", 1), ("u3", 2)].map(|(uid, lun)| (uid, leave(&disks, uid, lun)));
+    let disks: Disks<Iscsi> = Disks::new(Directories::new(root.path()), tools.clone());
+    let directories = [("u1", 1), ("u2", 1), ("u3", 2)].map(|(uid, lun)| (uid, leave(&disks, uid, lun)));
     let mut calls = Vec::new();
-    for (uid, folder) in folders {
-        let remains = Remains { uid, name: "v".to_owned(), folder, is_device: false };
+    for (uid, directory) in directories {
+        let remains = Remains { uid, name: "v".to_owned(), directory, is_device: false };
         for _ in 0..2 {
             disks.let_go(&remains).await.expect("let go");
         }
@@ -35,9 +35,9 @@ async fn a_disk_goes_with_its_last_pod() {
     }
     // The target is logged out and its node record deleted when no pod uses any of its disks.
     assert_eq!(calls, [0, 0, 2]);
-    assert!(names_below(&disks.folders.plugin("iscsi").join("pods")).is_empty());
+    assert!(names_below(&disks.directories.plugin("iscsi").join("pods")).is_empty());
 }
 
-fn names_below(folder: &Path) -> Vec<String> {
-    scsi::names(folder)
+fn names_below(directory: &Path) -> Vec<String> {
+    scsi::names(directory)
 }

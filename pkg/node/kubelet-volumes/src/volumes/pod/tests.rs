@@ -1,4 +1,4 @@
-use super::super::Folders;
+use super::super::Directories;
 use super::super::spec::ClaimError;
 use super::*;
 
@@ -18,14 +18,14 @@ fn troubles_are_told_as_upstream_does() {
 }
 
 #[test]
-fn drivers_may_name_the_folder_by_a_link() {
-    let root = tempfile::tempdir().expect("a folder");
+fn drivers_may_name_the_directory_by_a_link() {
+    let root = tempfile::tempdir().expect("a directory");
     let root = root.path().canonicalize().expect("a path");
     let kubelet = root.join("kubelet");
     let link = root.join("usual");
     let other = root.join("other");
-    std::fs::create_dir_all(kubelet.join("plugins")).expect("a folder");
-    std::fs::create_dir(&other).expect("a folder");
+    std::fs::create_dir_all(kubelet.join("plugins")).expect("a directory");
+    std::fs::create_dir(&other).expect("a directory");
     std::os::unix::fs::symlink(&kubelet, &link).expect("a link");
     let found = [&root, &kubelet, &link, &link.join("plugins"), &other, &root.join("missing")]
         .map(|path| is_ours(path, &kubelet.join("pods")));
@@ -34,11 +34,11 @@ fn drivers_may_name_the_folder_by_a_link() {
 
 #[tokio::test]
 async fn a_hanging_thread_holds_up_the_end_of_its_pod_alone() {
-    let root = tempfile::tempdir().expect("a folder");
-    let plugins = Plugins::new(Folders::new(root.path()));
+    let root = tempfile::tempdir().expect("a directory");
+    let plugins = Plugins::new(Directories::new(root.path()));
     let mut volumes = PodVolumes::default();
     for uid in ["u", "other"] {
-        std::fs::create_dir_all(plugins.folders.volume(uid, "empty-dir", "v")).expect("a folder");
+        std::fs::create_dir_all(plugins.directories.volume(uid, "empty-dir", "v")).expect("a directory");
     }
     let (let_go, held) = std::sync::mpsc::channel::<()>();
     let threads = volumes.threads.clone();
@@ -47,24 +47,24 @@ async fn a_hanging_thread_holds_up_the_end_of_its_pod_alone() {
     });
     tokio::task::yield_now().await;
     PodVolumes::default().tear_down(&plugins, "other", Part::All).await.expect("removed");
-    assert!(!plugins.folders.pod("other").exists());
+    assert!(!plugins.directories.pod("other").exists());
     let mut end = std::pin::pin!(volumes.tear_down(&plugins, "u", Part::All));
     assert!(futures::poll!(&mut end).is_pending());
-    assert!(plugins.folders.pod("u").exists());
+    assert!(plugins.directories.pod("u").exists());
     let_go.send(()).expect("it waits");
     hanging.await.expect("no panic").expect("done");
     end.await.expect("removed");
-    assert!(!plugins.folders.pod("u").exists());
+    assert!(!plugins.directories.pod("u").exists());
 }
 
 #[tokio::test]
 async fn an_ended_pod_keeps_its_scratch_space() {
-    let root = tempfile::tempdir().expect("a folder");
-    let plugins = Plugins::new(Folders::new(root.path()));
-    let scratch = plugins.folders.volume("u", "empty-dir", "v");
-    let local = plugins.folders.volume("u", "local-volume", "pv");
-    std::fs::create_dir_all(&scratch).expect("a folder");
-    std::fs::create_dir_all(&local).expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
+    let plugins = Plugins::new(Directories::new(root.path()));
+    let scratch = plugins.directories.volume("u", "empty-dir", "v");
+    let local = plugins.directories.volume("u", "local-volume", "pv");
+    std::fs::create_dir_all(&scratch).expect("a directory");
+    std::fs::create_dir_all(&local).expect("a directory");
     let mut volumes = PodVolumes::default();
     volumes.tear_down(&plugins, "u", Part::Shared).await.expect("let go");
     assert!(scratch.exists() && !local.exists());
@@ -72,5 +72,5 @@ async fn an_ended_pod_keeps_its_scratch_space() {
         volumes.tear_down(&plugins, "u", Part::All).await.expect("removed");
     }
     volumes.tear_down(&plugins, "", Part::All).await.expect("nothing");
-    assert!(!plugins.folders.pod("u").exists() && plugins.folders.all_pods().exists());
+    assert!(!plugins.directories.pod("u").exists() && plugins.directories.all_pods().exists());
 }

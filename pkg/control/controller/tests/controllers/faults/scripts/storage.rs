@@ -16,7 +16,7 @@ pub fn all() -> Vec<Script> {
         volume_in_use(),
         class_in_use(),
         claim_that_grows(),
-        local_folder(),
+        local_directory(),
     ]
 }
 
@@ -142,7 +142,7 @@ fn claim_that_grows() -> Script {
         .until_count(&format!("{CORE}/events?fieldSelector=reason=ExternalExpanding"), 1, json!({ "count": 1 }))
 }
 
-fn local_folder() -> Script {
+fn local_directory() -> Script {
     let mut claim = claim("");
     claim["spec"]["storageClassName"] = "local-path".into();
     claim["metadata"]["annotations"] = json!({ "volume.kubernetes.io/selected-node": "CASE" });

@@ -16,21 +16,21 @@ use crate::protocol::{ClusterInfo, ClusterInfoResponse, Lineage};
 const HISTORY: &str = "history.json";
 
 #[derive(Clone)]
-pub(crate) struct ClusterFolder(PathBuf);
+pub(crate) struct ClusterDirectory(PathBuf);
 
-impl ClusterFolder {
+impl ClusterDirectory {
     pub fn of(data_dir: &Path) -> Self {
         Self(data_dir.join("agent/cluster"))
     }
 
     pub fn create(data_dir: &Path) -> Result<Self, Error> {
-        let folder = Self::of(data_dir);
-        std::fs::create_dir_all(&folder.0).map_err(|cause| Error::DataDir { path: data_dir.to_owned(), cause })?;
-        for dir in [data_dir, folder.0.as_path()] {
+        let directory = Self::of(data_dir);
+        std::fs::create_dir_all(&directory.0).map_err(|cause| Error::DataDir { path: data_dir.to_owned(), cause })?;
+        for dir in [data_dir, directory.0.as_path()] {
             std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
                 .map_err(|cause| Error::file(dir, cause))?;
         }
-        Ok(folder)
+        Ok(directory)
     }
 
     fn authority(&self) -> PathBuf {
@@ -56,7 +56,7 @@ impl ClusterFolder {
         }
     }
 
-    /// The authority's certificate and the cluster info of the last start; both or nothing.
+    /// The CA's certificate and the cluster info of the last start; both or nothing.
     pub fn load(&self) -> Option<(String, ClusterInfo)> {
         let ca_pem = std::fs::read_to_string(self.authority()).ok()?;
         let info = serde_json::from_slice(&std::fs::read(self.info()).ok()?).ok()?;
@@ -82,7 +82,7 @@ impl ClusterFolder {
         Ok(())
     }
 
-    /// Version 0.2.0 has no file for it, so the saved authorities count too.
+    /// Version 0.2.0 has no file for it, so the saved CAs count too.
     pub fn history(&self) -> History {
         let bytes = std::fs::read(self.0.join(HISTORY)).unwrap_or_default();
         let mut history: History = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -105,16 +105,16 @@ impl ClusterFolder {
 
     pub fn remove(&self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(%error, folder = %self.0.display(), "cannot remove the files of the failed join");
+            tracing::warn!(%error, directory = %self.0.display(), "cannot remove the files of the failed join");
         }
     }
 }
 
-/// Tells this node's cluster from others, also after its authorities were replaced or it was restored.
+/// Tells this node's cluster from others, also after its CAs were replaced or it was restored.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct History {
-    /// The hashes of all authorities that the servers have had, as in tokens. They are not trusted for that.
+    /// The hashes of all CAs that the servers have had, as in tokens. They are not trusted for that.
     authorities: BTreeSet<String>,
     /// All ids that the cluster has had.
     clusters: BTreeSet<u64>,
@@ -158,23 +158,23 @@ mod tests {
 
     #[test]
     fn saved_cluster_info_is_loaded_with_its_authority() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let folder = ClusterFolder::create(&dir.path().join("data")).expect("created");
-        folder.save(&response("", 1)).expect("saved");
-        assert!(folder.load().is_none(), "both or nothing");
-        folder.save_authority("ca").expect("written");
-        assert_eq!(folder.load().expect("both").1.cluster_domain, "cluster.local");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = ClusterDirectory::create(&dir.path().join("data")).expect("created");
+        directory.save(&response("", 1)).expect("saved");
+        assert!(directory.load().is_none(), "both or nothing");
+        directory.save_authority("ca").expect("written");
+        assert_eq!(directory.load().expect("both").1.cluster_domain, "cluster.local");
     }
 
     #[test]
     fn the_cluster_is_recognized_after_rotations_and_restores() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let folder = ClusterFolder::create(dir.path()).expect("created");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = ClusterDirectory::create(dir.path()).expect("created");
         let pems = ["first", "second", "third", "foreign"]
             .map(|name| pki::Authority::generate(name).expect("made").cert_pem());
-        folder.save_authority(&pems[0]).expect("written");
-        pems[..3].iter().for_each(|pem| folder.save(&response(pem, 7)).expect("saved"));
-        let history = folder.history();
+        directory.save_authority(&pems[0]).expect("written");
+        pems[..3].iter().for_each(|pem| directory.save(&response(pem, 7)).expect("saved"));
+        let history = directory.history();
         let token = |pem: &String| JoinToken::parse(&format!("K10{}::server:x", pki::fingerprint(pem.as_bytes())));
         assert_eq!(pems.each_ref().map(|pem| history.fits(&token(pem).expect("a token"))), [true, true, true, false]);
         let lineage = |earlier: &[u64]| Lineage { cluster: Some(8), earlier: earlier.to_vec(), members: Vec::new() };

@@ -20,7 +20,7 @@ use super::compression::ENDINGS;
 use super::{Error, add_other_names, one};
 use crate::names::stored_name;
 
-const OF_FOLDER: &str = "imported-images.json";
+const OF_DIRECTORY: &str = "imported-images.json";
 /// Another file, because another process writes it.
 const OF_COMMANDS: &str = "imported-by-command.json";
 
@@ -34,28 +34,28 @@ struct Record {
     names: Vec<String>,
 }
 
-/// Imports the archives in `folder`, and those that arrive later. After each round, `listed` gets the images of all lists.
+/// Imports the archives in `directory`, and those that arrive later. After each round, `listed` gets the images of all lists.
 pub async fn follow(
     containerd: &Containerd,
     images: &dyn ImageService,
-    folder: &Path,
+    directory: &Path,
     root_dir: &Path,
     mut listed: impl FnMut(BTreeSet<String>),
 ) {
-    let watcher = fs::create_dir_all(folder).and_then(|()| PathWatcher::new([folder]));
+    let watcher = fs::create_dir_all(directory).and_then(|()| PathWatcher::new([directory]));
     for name in imported(root_dir) {
         if let Err(error) = complete_names(containerd, images, &name).await {
             tracing::warn!(name, %error, "cannot name an imported image by its digest");
         }
     }
     loop {
-        listed(import_all(containerd, images, files(folder), root_dir).await);
+        listed(import_all(containerd, images, files(directory), root_dir).await);
         let changed = match &watcher {
             Ok(watcher) => watcher.changed().await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
         if let Err(error) = changed {
-            tracing::warn!(folder = %folder.display(), error, "cannot watch for new image archives");
+            tracing::warn!(directory = %directory.display(), error, "cannot watch for new image archives");
             return std::future::pending().await;
         }
     }
@@ -65,10 +65,10 @@ fn is_list(path: &Path) -> bool {
     path.extension().is_some_and(|ending| ending == "txt")
 }
 
-/// The archives and lists in `folder`. Everything else is named in the log.
-fn files(folder: &Path) -> BTreeMap<PathBuf, Record> {
+/// The archives and lists in `directory`. Everything else is named in the log.
+fn files(directory: &Path) -> BTreeMap<PathBuf, Record> {
     let mut files = BTreeMap::new();
-    for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+    for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
         match stamp(&path) {
             Ok(record) => drop(files.insert(path, record)),
             Err(error) => warn_once!(&path, error, path = %path.display(), "skipping a file in the images directory"),
@@ -99,7 +99,7 @@ async fn import_all(
     files: BTreeMap<PathBuf, Record>,
     root_dir: &Path,
 ) -> BTreeSet<String> {
-    let records = root_dir.join(OF_FOLDER);
+    let records = root_dir.join(OF_DIRECTORY);
     let mut known: BTreeMap<PathBuf, Record> = read(&records);
     // A registry can bring these back, so they are kept only while they are listed.
     known.retain(|path, _| !is_list(path));
@@ -135,9 +135,9 @@ async fn import_all(
 
 /// The names of imported and listed images, which are never garbage collected.
 pub fn imported(root_dir: &Path) -> HashSet<String> {
-    let of_folder: BTreeMap<PathBuf, Record> = read(&root_dir.join(OF_FOLDER));
+    let of_directory: BTreeMap<PathBuf, Record> = read(&root_dir.join(OF_DIRECTORY));
     let of_commands: BTreeSet<String> = read(&root_dir.join(OF_COMMANDS));
-    of_folder.into_values().flat_map(|record| record.names).chain(of_commands).collect()
+    of_directory.into_values().flat_map(|record| record.names).chain(of_commands).collect()
 }
 
 /// Protects images that a command has imported from garbage collection.

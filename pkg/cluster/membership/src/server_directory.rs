@@ -1,6 +1,6 @@
-//! The folder of a server, which shows whether it has joined a cluster.
+//! The directory of a server, which shows whether it has joined a cluster.
 //!
-//! During a join it holds a mark. A refused join leaves no folder behind. A join that fails later, or is cut short by a
+//! During a join it holds a mark. A refused join leaves no directory behind. A join that fails later, or is cut short by a
 //! crash, resumes at the next start with the same store: the cluster may already count on this member, and a cluster of
 //! two can do nothing without it.
 
@@ -14,10 +14,10 @@ use crate::start_error::StartError;
 /// This file exists while a join is in progress.
 const MARK: &str = "joining";
 
-/// The folder `server` in a data folder.
-pub struct ServerFolder(PathBuf);
+/// The directory `server` in a data directory.
+pub struct ServerDirectory(PathBuf);
 
-impl ServerFolder {
+impl ServerDirectory {
     pub fn of(data_dir: &Path) -> Self {
         Self(data_dir.join("server"))
     }
@@ -40,7 +40,7 @@ impl ServerFolder {
         self.mark().exists()
     }
 
-    /// Whether an interrupted join got so far that the cluster with this authority may know the server.
+    /// Whether an interrupted join got so far that the cluster with this CA may know the server.
     pub(crate) fn is_known_to(&self, ca_pem: &str) -> Result<bool, StartError> {
         let own = std::fs::read_to_string(self.0.join("tls/server-ca.crt"));
         let same = own.is_ok_and(|own| own.trim() == ca_pem.trim());
@@ -48,7 +48,7 @@ impl ServerFolder {
     }
 
     /// Completes an interrupted join if this server already has a vote. Without that vote the cluster may have no
-    /// majority to admit anyone.
+    /// quorum to admit anyone.
     pub async fn complete_join_of_voter(&self) -> Result<(), StartError> {
         let db = self.0.join("db");
         if !self.is_joining() || owner(&db)?.is_none_or(|own| own.cluster.is_none()) {
@@ -69,7 +69,7 @@ impl ServerFolder {
         }
     }
 
-    /// The folder is built here, so that it appears with its mark and all keys.
+    /// The directory is built here, so that it appears with its mark and all keys.
     fn draft(&self) -> PathBuf {
         self.0.with_extension("joining")
     }
@@ -93,7 +93,7 @@ impl ServerFolder {
         }
     }
 
-    /// Creates the folder of a join with the files that `fill` writes, or no folder if that fails.
+    /// Creates the directory of a join with the files that `fill` writes, or no directory if that fails.
     pub(crate) fn create(&self, fill: impl FnOnce(&Path) -> Result<(), StartError>) -> Result<(), StartError> {
         let draft = self.draft();
         self.clear().map_err(|cause| StartError::file(&self.0, cause))?;
@@ -111,31 +111,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_join_interrupted_while_writing_keys_leaves_no_folder() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let folder = ServerFolder::of(dir.path());
-        let interrupted = |folder: &Path| {
-            std::fs::write(folder.join("token"), "")?;
+    fn a_join_interrupted_while_writing_keys_leaves_no_directory() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = ServerDirectory::of(dir.path());
+        let interrupted = |directory: &Path| {
+            std::fs::write(directory.join("token"), "")?;
             Err(std::io::Error::other("killed").into())
         };
-        folder.create(interrupted).expect_err("interrupted");
-        assert!(!folder.0.exists(), "the next start would take it for a cluster of its own");
-        folder.create(|_| Ok(())).expect("created in spite of the leftovers");
-        assert!(folder.0.exists() && folder.mark().exists() && !folder.0.join("token").exists());
-        folder.clear().expect("cleared");
+        directory.create(interrupted).expect_err("interrupted");
+        assert!(!directory.0.exists(), "the next start would take it for a cluster of its own");
+        directory.create(|_| Ok(())).expect("created in spite of the leftovers");
+        assert!(directory.0.exists() && directory.mark().exists() && !directory.0.join("token").exists());
+        directory.clear().expect("cleared");
         assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 0);
     }
 
     #[tokio::test]
     async fn an_interrupted_join_is_known_to_its_cluster() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let folder = ServerFolder::of(dir.path());
-        let known = |ca: &str| folder.is_known_to(ca).expect("read");
-        let keys = |folder: &Path| {
-            std::fs::create_dir(folder.join("tls"))?;
-            Ok(std::fs::write(folder.join("tls/server-ca.crt"), "ours\n")?)
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = ServerDirectory::of(dir.path());
+        let known = |ca: &str| directory.is_known_to(ca).expect("read");
+        let keys = |directory: &Path| {
+            std::fs::create_dir(directory.join("tls"))?;
+            Ok(std::fs::write(directory.join("tls/server-ca.crt"), "ours\n")?)
         };
-        folder.create(keys).expect("created");
+        directory.create(keys).expect("created");
         assert!(!known("ours"), "there is no store yet");
         let open = |join: bool| {
             let mut config = storage::Config::new(dir.path().join("server/db"));
@@ -143,30 +143,30 @@ mod tests {
             Storage::open(config)
         };
         open(true).await.expect("opened").shutdown().await;
-        folder.complete_join_of_voter().await.expect("left alone");
-        assert!(!folder.has_joined() && !known("ours"), "the store has no cluster id yet");
+        directory.complete_join_of_voter().await.expect("left alone");
+        assert!(!directory.has_joined() && !known("ours"), "the store has no cluster id yet");
         // A store that was not opened to join has a cluster id, as one has after contact with the cluster.
         open(false).await.expect("opened").shutdown().await;
         assert!(known("ours") && !known("others"));
-        folder.complete_join_of_voter().await.expect("completed");
-        assert!(folder.has_joined(), "it votes");
+        directory.complete_join_of_voter().await.expect("completed");
+        assert!(directory.has_joined(), "it votes");
         assert!(!known("ours"), "the join is complete");
     }
 
     #[test]
     fn a_server_has_joined_when_the_mark_is_gone() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let folder = ServerFolder::of(dir.path());
-        assert!(!folder.has_joined());
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = ServerDirectory::of(dir.path());
+        assert!(!directory.has_joined());
         std::fs::create_dir_all(dir.path().join("server/db")).expect("created");
-        assert!(folder.has_joined());
-        std::fs::write(folder.mark(), "").expect("written");
-        assert!(!folder.has_joined());
-        folder.complete_join().expect("completed");
-        assert!(folder.has_joined());
-        folder.complete_join().expect("completing twice is fine");
-        folder.clear().expect("cleared");
+        assert!(directory.has_joined());
+        std::fs::write(directory.mark(), "").expect("written");
+        assert!(!directory.has_joined());
+        directory.complete_join().expect("completed");
+        assert!(directory.has_joined());
+        directory.complete_join().expect("completing twice is fine");
+        directory.clear().expect("cleared");
         assert!(!dir.path().join("server").exists());
-        folder.clear().expect("clearing twice is fine");
+        directory.clear().expect("clearing twice is fine");
     }
 }

@@ -1,6 +1,6 @@
-//! A folder of snapshots, one file each, named `<name>-<node>-<Unix time>`.
+//! A directory of snapshots, one file each, named `<name>-<node>-<Unix time>`.
 //!
-//! A file gets its name after it was synced to disk and read back. Other files in the folder are left alone.
+//! A file gets its name after it was synced to disk and read back. Other files in the directory are left alone.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{BufReader, BufWriter, Write as _};
@@ -18,7 +18,7 @@ use crate::saving::Saving;
 const PARTIAL: &str = ".partial";
 const NAME_MAX: usize = 200;
 
-/// A snapshot in a folder.
+/// A snapshot in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
     pub name: String,
@@ -50,20 +50,20 @@ pub fn check_name(name: &str) -> Result<(), Error> {
     if good { Ok(()) } else { Err(Error::Name(name.to_owned())) }
 }
 
-/// Saves a snapshot as `<name>-<node>-<time>`, with node and time from its header. Creates the folder if it is missing,
+/// Saves a snapshot as `<name>-<node>-<time>`, with node and time from its header. Creates the directory if it is missing,
 /// and leaves nothing behind on an error. `saving` shows the progress and can cancel it.
-pub fn save(folder: &Path, name: &str, contents: &Contents, saving: &Saving) -> Result<Listed, Error> {
+pub fn save(directory: &Path, name: &str, contents: &Contents, saving: &Saving) -> Result<Listed, Error> {
     check_name(name)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(Error::io(folder))?;
-    remove_partial(folder)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(Error::io(directory))?;
+    remove_partial(directory)?;
     let mut at = contents.header.created;
     let named = |at: u64| format!("{name}-{}-{at}", contents.header.node);
-    while folder.join(named(at)).exists() {
+    while directory.join(named(at)).exists() {
         at += 1;
     }
     let name = named(at);
-    let path = folder.join(named(at));
-    let partial = folder.join(format!(".{name}{PARTIAL}"));
+    let path = directory.join(named(at));
+    let partial = directory.join(format!(".{name}{PARTIAL}"));
     let result = write_checked(&partial, contents, saving).and_then(|(header, size)| {
         durable::rename(&partial, &path).map_err(Error::io(&path))?;
         Ok(Listed { name, size, header, problem: None })
@@ -103,39 +103,39 @@ fn drop_cached(file: &File) {
 }
 
 /// Removes the files of interrupted saves.
-fn remove_partial(folder: &Path) -> Result<(), Error> {
-    for name in names(folder)? {
+fn remove_partial(directory: &Path) -> Result<(), Error> {
+    for name in names(directory)? {
         if name.starts_with('.') && name.ends_with(PARTIAL) {
-            let path = folder.join(name);
+            let path = directory.join(name);
             fs::remove_file(&path).map_err(Error::io(&path))?;
         }
     }
     Ok(())
 }
 
-pub(crate) fn names(folder: &Path) -> Result<Vec<String>, Error> {
-    let entries = match fs::read_dir(folder) {
+pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Error> {
+    let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(Error::io(folder)(error)),
+        Err(error) => return Err(Error::io(directory)(error)),
     };
-    entries.map(|entry| Ok(entry.map_err(Error::io(folder))?.file_name().to_string_lossy().into_owned())).collect()
+    entries.map(|entry| Ok(entry.map_err(Error::io(directory))?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Lists the snapshots of a folder, oldest first. Reads only their headers.
-pub fn list(folder: &Path) -> Result<Vec<Listed>, Error> {
+/// Lists the snapshots of a directory, oldest first. Reads only their headers.
+pub fn list(directory: &Path) -> Result<Vec<Listed>, Error> {
     let mut all = Vec::new();
-    for name in names(folder)? {
-        if !name.starts_with('.') && folder.join(&name).is_file() {
-            all.extend(look(folder, name)?);
+    for name in names(directory)? {
+        if !name.starts_with('.') && directory.join(&name).is_file() {
+            all.extend(look(directory, name)?);
         }
     }
     all.sort_by(|a, b| (a.header.created, &a.name).cmp(&(b.header.created, &b.name)));
     Ok(all)
 }
 
-fn look(folder: &Path, name: String) -> Result<Option<Listed>, Error> {
-    let path = folder.join(&name);
+fn look(directory: &Path, name: String) -> Result<Option<Listed>, Error> {
+    let path = directory.join(&name);
     let file = File::open(&path).map_err(Error::io(&path))?;
     let size = file.metadata().map_err(Error::io(&path))?.len();
     match archive::read_header(BufReader::new(file)) {
@@ -155,24 +155,24 @@ pub fn time_of(name: &str) -> Option<u64> {
 }
 
 /// Deletes a snapshot.
-pub fn delete(folder: &Path, name: &str) -> Result<(), Error> {
+pub fn delete(directory: &Path, name: &str) -> Result<(), Error> {
     check_name(name)?;
-    if !list(folder)?.iter().any(|listed| listed.name == name) {
-        return Err(Error::NotFound { name: name.to_owned(), folder: folder.to_owned() });
+    if !list(directory)?.iter().any(|listed| listed.name == name) {
+        return Err(Error::NotFound { name: name.to_owned(), directory: directory.to_owned() });
     }
-    let path = folder.join(name);
+    let path = directory.join(name);
     fs::remove_file(&path).map_err(Error::io(&path))
 }
 
 /// Deletes the oldest snapshots that this node saved as `name` until `keep` are left. Returns the deleted ones.
-pub fn prune(folder: &Path, name: &str, node: &str, keep: usize) -> Result<Vec<String>, Error> {
+pub fn prune(directory: &Path, name: &str, node: &str, keep: usize) -> Result<Vec<String>, Error> {
     check_name(name)?;
     let mut ours: Vec<(u64, String)> =
-        list(folder)?.iter().filter_map(|listed| Some((listed.time_as(name, node)?, listed.name.clone()))).collect();
+        list(directory)?.iter().filter_map(|listed| Some((listed.time_as(name, node)?, listed.name.clone()))).collect();
     ours.sort();
     ours.truncate(ours.len().saturating_sub(keep));
     for (_, name) in &ours {
-        let path = folder.join(name);
+        let path = directory.join(name);
         fs::remove_file(&path).map_err(Error::io(&path))?;
     }
     Ok(ours.into_iter().map(|(_, name)| name).collect())
@@ -187,8 +187,8 @@ mod tests {
     use crate::archive::tests::state;
     use crate::saving::Progress;
 
-    fn save(folder: &Path, name: &str, contents: &Contents) -> Result<Listed, Error> {
-        super::save(folder, name, contents, &Saving::default())
+    fn save(directory: &Path, name: &str, contents: &Contents) -> Result<Listed, Error> {
+        super::save(directory, name, contents, &Saving::default())
     }
 
     fn contents(node: &str, created: u64) -> Contents {
@@ -196,28 +196,28 @@ mod tests {
         Contents { header, files: Vec::new(), state: state(5, 10) }
     }
 
-    fn names_of(folder: &Path) -> Vec<String> {
-        list(folder).unwrap().into_iter().map(|listed| listed.name).collect()
+    fn names_of(directory: &Path) -> Vec<String> {
+        list(directory).unwrap().into_iter().map(|listed| listed.name).collect()
     }
 
     #[test]
     fn saved_snapshots_are_private_and_listed_by_age() {
         let root = tempfile::tempdir().unwrap();
-        let folder = root.path().join("snapshots");
-        assert_eq!(names_of(&folder), Vec::<String>::new());
-        save(&folder, "on-demand", &contents("n", 20)).unwrap();
+        let directory = root.path().join("snapshots");
+        assert_eq!(names_of(&directory), Vec::<String>::new());
+        save(&directory, "on-demand", &contents("n", 20)).unwrap();
         // An interrupted save, and a file that is not ours.
-        fs::write(folder.join(".on-demand-n-1.partial"), "secret").unwrap();
-        fs::write(folder.join("notes.txt"), "mine, and long enough for a header").unwrap();
-        let saved = save(&folder, "snapshot", &contents("n", 10)).unwrap();
+        fs::write(directory.join(".on-demand-n-1.partial"), "secret").unwrap();
+        fs::write(directory.join("notes.txt"), "mine, and long enough for a header").unwrap();
+        let saved = save(&directory, "snapshot", &contents("n", 10)).unwrap();
         assert_eq!((saved.header.objects, saved.problem.clone()), (5, None));
-        assert_eq!(names_of(&folder), ["snapshot-n-10", "on-demand-n-20"]);
-        assert_eq!(list(&folder).unwrap()[0], saved);
-        assert!(!folder.join(".on-demand-n-1.partial").exists() && folder.join("notes.txt").exists());
+        assert_eq!(names_of(&directory), ["snapshot-n-10", "on-demand-n-20"]);
+        assert_eq!(list(&directory).unwrap()[0], saved);
+        assert!(!directory.join(".on-demand-n-1.partial").exists() && directory.join("notes.txt").exists());
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        assert_eq!((mode(&folder), mode(&folder.join("snapshot-n-10"))), (0o700, 0o600));
+        assert_eq!((mode(&directory), mode(&directory.join("snapshot-n-10"))), (0o700, 0o600));
         // A second one within the same second.
-        assert_eq!(save(&folder, "snapshot", &contents("n", 10)).unwrap().name, "snapshot-n-11");
+        assert_eq!(save(&directory, "snapshot", &contents("n", 10)).unwrap().name, "snapshot-n-11");
     }
 
     #[test]
@@ -238,18 +238,18 @@ mod tests {
     #[test]
     fn only_snapshots_are_deleted() {
         let root = tempfile::tempdir().unwrap();
-        let folder = root.path().join("snapshots");
-        let name = save(&folder, "x", &contents("n", 1)).unwrap().name;
-        fs::write(folder.join("notes.txt"), "mine").unwrap();
+        let directory = root.path().join("snapshots");
+        let name = save(&directory, "x", &contents("n", 1)).unwrap().name;
+        fs::write(directory.join("notes.txt"), "mine").unwrap();
         fs::write(root.path().join("outside"), "mine").unwrap();
         for bad in ["../outside", "", ".", "..", "a/b", ".hidden"] {
-            assert!(matches!(delete(&folder, bad), Err(Error::Name(_))), "{bad}");
+            assert!(matches!(delete(&directory, bad), Err(Error::Name(_))), "{bad}");
         }
         for missing in ["notes.txt", "x-n-2"] {
-            assert!(matches!(delete(&folder, missing), Err(Error::NotFound { .. })), "{missing}");
+            assert!(matches!(delete(&directory, missing), Err(Error::NotFound { .. })), "{missing}");
         }
-        delete(&folder, &name).unwrap();
-        assert_eq!(names_of(&folder), Vec::<String>::new());
+        delete(&directory, &name).unwrap();
+        assert_eq!(names_of(&directory), Vec::<String>::new());
     }
 
     #[test]

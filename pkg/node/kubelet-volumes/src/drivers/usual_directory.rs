@@ -1,4 +1,4 @@
-//! Links `/var/lib/kubelet`, where the charts of CSI drivers expect the kubelet's folder, to the actual folder. A
+//! Links `/var/lib/kubelet`, where the charts of CSI drivers expect the kubelet's directory, to the actual directory. A
 //! driver that registers from below that path gets all paths translated accordingly.
 
 use std::io;
@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 pub const USUAL: &str = "/var/lib/kubelet";
 
-/// The folder for registration sockets, below the kubelet's folder.
+/// The directory for registration sockets, below the kubelet's directory.
 pub const REGISTRY: &str = "plugins_registry";
 
 /// The link. Dropping it removes the link, unless drivers are still using it.
@@ -18,20 +18,20 @@ pub struct Link {
 }
 
 impl Link {
-    /// `None` if the path belongs to somebody else, or is the kubelet's folder itself.
+    /// `None` if the path belongs to somebody else, or is the kubelet's directory itself.
     pub fn new(at: &Path, to: &Path) -> Option<Self> {
         if at == to {
             return None;
         }
-        let folder = to.display();
+        let directory = to.display();
         let usual = at.display();
         match make(at, to) {
             Ok(true) => return Some(Self { at: at.to_owned(), to: to.to_owned() }),
             Ok(false) => {
-                tracing::info!(%folder, "{usual} is not this kubelet's folder; configure CSI drivers with the right one")
+                tracing::info!(%directory, "{usual} is not this kubelet's directory; configure CSI drivers with the right one")
             }
             Err(error) => {
-                tracing::warn!(%folder, %error, "cannot link {usual}; configure CSI drivers with the kubelet's folder");
+                tracing::warn!(%directory, %error, "cannot link {usual}; configure CSI drivers with the kubelet's directory");
             }
         }
         None
@@ -71,23 +71,23 @@ fn make(at: &Path, to: &Path) -> io::Result<bool> {
     }
 }
 
-/// The kubelet's folder as a driver sees it.
+/// The kubelet's directory as a driver sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    folder: PathBuf,
+    directory: PathBuf,
     seen: PathBuf,
 }
 
 impl View {
     /// The view of the driver that listens on `endpoint`.
-    pub fn of(endpoint: &Path, folder: &Path) -> Self {
+    pub fn of(endpoint: &Path, directory: &Path) -> Self {
         let usual = Path::new(USUAL);
-        let seen = if endpoint.starts_with(usual) { usual } else { folder };
-        Self { folder: folder.to_owned(), seen: seen.to_owned() }
+        let seen = if endpoint.starts_with(usual) { usual } else { directory };
+        Self { directory: directory.to_owned(), seen: seen.to_owned() }
     }
 
     pub fn path(&self, path: &Path) -> String {
-        let seen = path.strip_prefix(&self.folder).map_or_else(|_| path.to_owned(), |rest| self.seen.join(rest));
+        let seen = path.strip_prefix(&self.directory).map_or_else(|_| path.to_owned(), |rest| self.seen.join(rest));
         seen.display().to_string()
     }
 }
@@ -98,15 +98,15 @@ mod tests {
 
     #[test]
     fn a_link_takes_no_place_of_others_and_goes_with_the_kubelet() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let at = folder.path().join("usual");
-        let to = folder.path().join("own");
+        let directory = tempfile::tempdir().expect("a directory");
+        let at = directory.path().join("usual");
+        let to = directory.path().join("own");
         std::fs::create_dir(&to).expect("made");
         let leads = || std::fs::read_link(&at).ok();
 
         let link = Link::new(&at, &to).expect("a free place");
         assert_eq!(leads(), Some("own".into()));
-        assert!(Link::new(&at, folder.path()).is_none(), "another kubelet has it");
+        assert!(Link::new(&at, directory.path()).is_none(), "another kubelet has it");
         let driver = to.join(REGISTRY).join("a.sock");
         std::fs::create_dir(to.join(REGISTRY)).and_then(|()| std::fs::write(&driver, "")).expect("written");
         drop(link);
@@ -115,7 +115,7 @@ mod tests {
         drop(Link::new(&at, &to));
         assert_eq!(leads(), None);
 
-        symlink(folder.path().join("gone"), &at).expect("linked");
+        symlink(directory.path().join("gone"), &at).expect("linked");
         let link = Link::new(&at, &to).expect("nobody's any more");
         std::fs::remove_file(&at).expect("removed");
         std::fs::create_dir(&at).expect("made");
@@ -127,13 +127,13 @@ mod tests {
 
     #[test]
     fn a_driver_gets_paths_as_it_sees_them() {
-        let folder = Path::new("/data/kubelet");
+        let directory = Path::new("/data/kubelet");
         for (endpoint, path, seen) in [
             ("/var/lib/kubelet/plugins/a/csi.sock", "/data/kubelet/pods/1", "/var/lib/kubelet/pods/1"),
             ("/var/lib/kubelet/plugins/a/csi.sock", "/elsewhere", "/elsewhere"),
             ("/data/kubelet/plugins/a/csi.sock", "/data/kubelet/pods/1", "/data/kubelet/pods/1"),
         ] {
-            assert_eq!(View::of(Path::new(endpoint), folder).path(Path::new(path)), seen, "{endpoint} {path}");
+            assert_eq!(View::of(Path::new(endpoint), directory).path(Path::new(path)), seen, "{endpoint} {path}");
         }
     }
 }

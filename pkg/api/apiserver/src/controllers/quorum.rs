@@ -1,4 +1,4 @@
-//! Finds out when this server is cut off from the majority.
+//! Finds out when this server is cut off from the quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,13 +32,13 @@ async fn run(server: Arc<State>) -> ApiResult<()> {
         let is_news = server.readiness.set_cut_off(cause.is_some());
         if let Some(cause) = cause {
             if is_news {
-                tracing::warn!(cause, "this server reaches no majority; it refuses watches and is not ready");
+                tracing::warn!(cause, "this server reaches no quorum; it refuses watches and is not ready");
             }
             sleep(RETRY).await;
             continue;
         }
         if is_news {
-            tracing::info!("this server reaches a majority again");
+            tracing::info!("this server reaches a quorum again");
         }
         sleep(INTERVAL).await;
         if server.config.registry.is_alone() {

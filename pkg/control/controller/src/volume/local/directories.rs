@@ -1,4 +1,4 @@
-//! Creates and removes folders on nodes, through the API server's proxy to the node's kubelet.
+//! Creates and removes directories on nodes, through the API server's proxy to the node's kubelet.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ pub struct Refusal {
     pub is_final: bool,
 }
 
-/// `PUT` creates the folder, `DELETE` removes it with its contents. Both are idempotent.
-pub async fn ask(client: &Client, method: Method, node: &str, parent: &str, folder: &str) -> Result<(), Refusal> {
-    let mut path = format!("/api/v1/nodes/{node}/proxy/localVolumes/{folder}?path=");
+/// `PUT` creates the directory, `DELETE` removes it with its contents. Both are idempotent.
+pub async fn ask(client: &Client, method: Method, node: &str, parent: &str, directory: &str) -> Result<(), Refusal> {
+    let mut path = format!("/api/v1/nodes/{node}/proxy/localVolumes/{directory}?path=");
     percent_encode(parent, &mut path);
     let failed = |text: String, is_final| Refusal { text, is_final };
     let request = Request::builder().method(method).uri(path).body(Vec::new());

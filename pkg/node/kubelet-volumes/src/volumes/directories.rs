@@ -6,19 +6,19 @@ use k8s_openapi::api::core::v1::Volume;
 
 use super::from_api::TYPES;
 
-/// The folders of pods below `<root>/pods`, and of volume types below `<root>/plugins`.
+/// The directories of pods below `<root>/pods`, and of volume types below `<root>/plugins`.
 #[derive(Clone, Debug)]
-pub struct Folders {
+pub struct Directories {
     root: PathBuf,
     plugins: PathBuf,
 }
 
-impl Folders {
+impl Directories {
     pub fn new(root_dir: &Path) -> Self {
         Self { root: root_dir.join("pods"), plugins: root_dir.join("plugins/kubernetes.io") }
     }
 
-    /// The folder of a volume type, shared by all pods.
+    /// The directory of a volume type, shared by all pods.
     pub fn plugin(&self, name: &str) -> PathBuf {
         self.plugins.join(name)
     }
@@ -31,7 +31,7 @@ impl Folders {
         self.root.join(uid)
     }
 
-    /// The pod's volumes, with one folder per plugin.
+    /// The pod's volumes, with one directory per plugin.
     pub fn volumes(&self, uid: &str) -> PathBuf {
         self.pod(uid).join("volumes")
     }
@@ -40,7 +40,7 @@ impl Folders {
         self.volumes(uid).join(format!("kubernetes.io~{plugin}")).join(name)
     }
 
-    /// The pod's block devices, as links in one folder per plugin.
+    /// The pod's block devices, as links in one directory per plugin.
     pub fn devices(&self, uid: &str) -> PathBuf {
         self.pod(uid).join("volumeDevices")
     }
@@ -49,7 +49,7 @@ impl Folders {
         self.devices(uid).join(format!("kubernetes.io~{plugin}")).join(name)
     }
 
-    /// The folder of a volume whose content exists only on this node. `None` for all others.
+    /// The directory of a volume whose content exists only on this node. `None` for all others.
     pub fn own_volume(&self, uid: &str, volume: &Volume) -> Option<PathBuf> {
         let plugin = match volume.empty_dir {
             Some(_) => "empty-dir",

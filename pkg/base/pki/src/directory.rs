@@ -18,7 +18,7 @@ use crate::usage::{self, RENEW_BEFORE, Usage};
 
 /// A whole set as JSON, while its files are written. After a crash, the next start writes them again.
 const PENDING: &str = "keys.pending";
-const REMEDY_CA: &str = "move the whole directory away to create a new authority; all kubeconfigs and joined nodes then \
+const REMEDY_CA: &str = "move the whole directory away to create a new CA; all kubeconfigs and joined nodes then \
                          need new credentials";
 const REMEDY_LEAF: &str = "delete both files, and new ones are created";
 const REMEDY_SERVICE: &str = "delete it to create a new key; all ServiceAccount tokens then become invalid";
@@ -146,7 +146,7 @@ fn matches_key(cert: &CertificateDer<'_>, key: &KeyPair) -> Option<bool> {
     Some(parsed.public_key().raw == key.spki())
 }
 
-/// Returns false if a new certificate is needed: the authority, the subject or the names differ, it expires soon, or it
+/// Returns false if a new certificate is needed: the CA, the subject or the names differ, it expires soon, or it
 /// is not valid yet because the clock was wrong.
 fn is_fresh(cert: &CertificateDer<'_>, ca: &Authority, wanted: &Wanted<'_>) -> bool {
     use x509_parser::prelude::{FromDer, X509Certificate};
